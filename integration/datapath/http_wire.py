@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from datapath.mesh import WAIT_S
 from ports import reserve_port
 
-from meshkit.services.expose.pod.names import ERROR_HEADER
+from meshkit.services.expose.pod.proxy_names import ERROR_HEADER
 
 DATE = "Date: Thu, 01 Jan 2026 00:00:00 GMT"
 HOP_BY_HOP = ("connection", "keep-alive", "transfer-encoding")

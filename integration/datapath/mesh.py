@@ -31,10 +31,10 @@ from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.services.expose import proxy_config
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod import envoy
-from meshkit.services.expose.pod.endings import LOG, LOG_OPTIONS
+from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod.envoy_lines import LOG, LOG_OPTIONS
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
-from meshkit.services.expose.pod.names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
+from meshkit.services.expose.pod.proxy_names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
 
 TRUST_DOMAIN = "test.consul"
 NAMESPACE = "shop"
@@ -116,7 +116,7 @@ class Pod:
             wait_for((self.folder / "listeners.json").exists, "Envoy's first files")
             bootstrap = json.loads((self.folder / "bootstrap.json").read_text())
             is_released = not (self.folder / LOG).exists()
-            options = envoy.OPTIONS[len(LOG_OPTIONS) :] if is_released else envoy.OPTIONS
+            options = envoy_control.OPTIONS[len(LOG_OPTIONS) :] if is_released else envoy_control.OPTIONS
             if "static_resources" not in bootstrap:  # up to 0.3.0
                 options = (*options[:-1], str(RELEASED_DRAIN_S))
             program = toolchain.envoy() if is_released else toolchain.proxy_envoy()

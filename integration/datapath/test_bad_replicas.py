@@ -11,7 +11,7 @@ from datapath.web_pods import get, run_pods
 from ports import reserve_port
 
 import meshkit
-from meshkit.services.expose.pod.names import DEFAULT_LIMITS
+from meshkit.services.expose.pod.proxy_names import DEFAULT_LIMITS
 
 CODE = Path(meshkit.__file__).parents[1]
 

@@ -9,8 +9,8 @@ from ports import reserve_port
 
 from meshkit.probes.outages.records import AVOIDED_PODS
 from meshkit.probes.pod.outages.proxy_reader import ProxyReader
-from meshkit.services.expose.pod.failure_page import PAGE
-from meshkit.services.expose.pod.names import NO_PODS
+from meshkit.services.expose.pod.health_pages import FAILURES_PAGE
+from meshkit.services.expose.pod.proxy_names import NO_PODS
 
 
 @pytest.fixture(scope="module")
@@ -22,7 +22,7 @@ def mesh(tmp_path_factory):
 
 
 def read(proxy):
-    return ProxyReader(time.monotonic, lambda _: proxy.read(PAGE)).read_next([NAMESPACE])
+    return ProxyReader(time.monotonic, lambda _: proxy.read(FAILURES_PAGE)).read_next([NAMESPACE])
 
 
 def call_until(proxy, name, port, condition):
@@ -52,7 +52,7 @@ def test_any_proxy_reports_the_failures_of_its_siblings_without_paths(mesh):
 
     assert found.detail.endswith(f"of {found.failed} recent requests failed: the application returned status 500")
     assert (found.destination, found.is_from_application) == ("eks", True)
-    assert "private" not in str(idle.read(PAGE))
+    assert "private" not in str(idle.read(FAILURES_PAGE))
     wait_for(lambda: read(idle).is_complete, "the answers of all siblings")
     idle.tell(siblings=[reserve_port()])
     wait_for(lambda: not read(idle).is_complete, "the missing sibling")

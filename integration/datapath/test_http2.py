@@ -14,7 +14,7 @@ from datapath.mesh import WAIT_S
 from h2.errors import ErrorCodes
 
 from linux_only import require_programs
-from meshkit.services.expose.pod.names import ERROR_HEADER, SERVICE_HEADER
+from meshkit.services.expose.pod.proxy_names import ERROR_HEADER, SERVICE_HEADER
 
 GRPC = ("content-type", "application/grpc")
 CALL = head("POST", "/shop.Cart/Add", GRPC, ("te", "trailers"))

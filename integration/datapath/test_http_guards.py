@@ -11,7 +11,7 @@ from datapath.http_wire import Server, build, chunk, connect, exchange, find_err
 
 from meshkit.services.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER
 from meshkit.services.expose.pod.envoy_routes import ATTEMPT_HEADER, FAIL_HEADER
-from meshkit.services.expose.pod.names import SERVICE_HEADER
+from meshkit.services.expose.pod.proxy_names import SERVICE_HEADER
 
 HIDDEN = request("GET /hidden")
 AMBIGUOUS = {

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from datapath.mesh import Mesh, wait_for
 
-from meshkit.services.expose.pod.status import is_failing
+from meshkit.services.expose.pod.status_page import is_failing
 
 REQUESTS = 4
 

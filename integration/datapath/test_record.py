@@ -19,8 +19,8 @@ from datapath.web_pods import HANG, run_pods
 from ports import reserve_port
 
 from meshkit.lab import toolchain
-from meshkit.services.expose.pod.recorder import ANSWERED_CONNECTIONS
-from meshkit.services.expose.pod.status import is_failing
+from meshkit.services.expose.pod.request_recorder import ANSWERED_CONNECTIONS
+from meshkit.services.expose.pod.status_page import is_failing
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 PATIENCE_S = 3

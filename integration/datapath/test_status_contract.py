@@ -12,8 +12,8 @@ from meshkit import Fleet
 from meshkit.base.model.exposure import Place
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod.names import DRAINED, READY
-from meshkit.services.expose.pod.status import DestinationStatus, ProxyStatus
+from meshkit.services.expose.pod.proxy_names import DRAINED, READY
+from meshkit.services.expose.pod.status_page import DestinationStatus, ProxyStatus
 
 
 @pytest.fixture

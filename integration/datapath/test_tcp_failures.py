@@ -15,7 +15,7 @@ from ports import reserve_port
 from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
-from meshkit.services.expose.pod.names import CLOSED
+from meshkit.services.expose.pod.proxy_names import CLOSED
 
 NOTHING = describe(b"")
 

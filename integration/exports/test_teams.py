@@ -16,8 +16,7 @@ from ui.test_lab import read_overview, serve
 
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.lab import toolchain
-from meshkit.services.expose.pod.names import AGENT_PORT, IMPORT_LABEL
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, IMPORT_LABEL, SELECTOR
 
 pytestmark = pytest.mark.lab
 

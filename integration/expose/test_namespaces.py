@@ -8,8 +8,7 @@ from federation.mesh import wait_for
 
 from meshkit import Fleet
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod.names import AGENT_PORT, RULES
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, RULES, SELECTOR
 
 pytestmark = pytest.mark.lab
 

@@ -7,7 +7,7 @@ import pytest
 from expose.apps import CALLING, NGINX, SERVING, create_pod
 from federation.mesh import wait_for
 
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 pytestmark = pytest.mark.lab
 STATUS = "curl -s -m 2 -o /dev/null -w '%{http_code}'"

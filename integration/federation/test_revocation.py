@@ -16,8 +16,8 @@ from meshkit.clusters.backends.consul import ConsulClient
 from meshkit.clusters.backends.kube import KubeClient
 from meshkit.mesh.consul.names import FUTURE_CERTS, HTTPS_PORT, SERVER_CERT, SERVER_SELECTOR
 from meshkit.mesh.pki.series import Series
-from meshkit.services.expose import proxy_names
-from meshkit.services.expose.pod.names import MESH_PORT
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import MESH_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

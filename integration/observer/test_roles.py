@@ -18,7 +18,7 @@ from meshkit.clusters.backends.kube import KubeClient
 from meshkit.clusters.backends.observer import NotRelayedError
 from meshkit.mesh.consul import envoy
 from meshkit.mesh.consul.names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
-from meshkit.services.expose.pod.names import AGENT_PORT, PROXY
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, PROXY
 
 pytestmark = pytest.mark.lab
 each_role = pytest.mark.parametrize("role", ["on_call", "team"])

@@ -29,9 +29,9 @@ from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.services.expose.pod.hosts import HostChecker
-from meshkit.services.expose.pod.names import REFUSAL
-from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.proxy_names import REFUSAL
+from meshkit.services.expose.pod.self_tests import HostChecker
 
 CANARY = "canary-3f9a1c"
 

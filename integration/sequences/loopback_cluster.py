@@ -12,7 +12,7 @@ from fakes.objects import matches
 from meshkit.base.kubernetes import is_selected
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.services.expose.pod.names import SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import SERVICE_LABEL
 
 _addresses = itertools.count(int(IPv4Address("127.1.0.0")) + secrets.randbelow(250 << 16))
 """Each pod has its own addresses. The random start keeps test processes apart."""

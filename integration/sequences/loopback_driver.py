@@ -28,7 +28,7 @@ from meshkit.services.exports.pod.inventory import WATCHES
 from meshkit.services.exports.pod.reconciler import Reconciler
 from meshkit.services.expose import exposures, proxy_config, proxy_ports
 from meshkit.services.expose.planning import configs, objects
-from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
 
 CLUSTERS = ("aks", "eks")
 

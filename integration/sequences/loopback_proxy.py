@@ -8,7 +8,7 @@ from datapath.mesh import TRUST_DOMAIN, Link, Pod, wait_for
 from ports import reserve_port
 
 import meshkit
-from meshkit.services.expose.pod.names import NEW_PORT_NAME, PROXY, SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import NEW_PORT_NAME, PROXY, SERVICE_LABEL
 
 MEMORY_BYTES = 256 << 20
 """A quarter of the default. If old configurations stay in memory, the proxy soon refuses the bystander."""

@@ -24,7 +24,7 @@ from strict.kubelets import COUNT_INSTANCES, list_runs, wait_for_eviction
 from meshkit.mesh.consul import names
 from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER
+from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER
 
 pytestmark = pytest.mark.lab
 

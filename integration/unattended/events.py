@@ -18,7 +18,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.lab import command, network
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
-from meshkit.services.expose.proxy_names import SELECTOR as PROXY_SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR as PROXY_SELECTOR
 
 CALM = "calm"
 """The phase whose events restart no pod. So certificates become due, and leaks of memory show."""

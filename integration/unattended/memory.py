@@ -10,7 +10,7 @@ from unattended.world import SIDES, UNAVAILABLE
 
 from meshkit.base.kubernetes import get_value
 from meshkit.lab import cgroups
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER
+from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER
 
 MIB = 1 << 20
 WARM_UP_S = 180

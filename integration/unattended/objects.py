@@ -8,7 +8,7 @@ from meshkit.base.errors import ConflictError
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.mesh.consul.names import SERVER_SELECTOR
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 CREATED_BY_KUBERNETES = ("default", "kube-root-ca.crt")
 

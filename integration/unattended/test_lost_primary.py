@@ -17,9 +17,8 @@ from federation.mesh import wait_for
 import meshkit
 from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod import consul_values
-from meshkit.services.expose.pod.names import CACHE, PROXY, RULES
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod import cached_values
+from meshkit.services.expose.pod.proxy_names import CACHE, PROXY, RULES, SELECTOR
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -51,7 +50,7 @@ def read(store, name):
 
 
 def read_cache(store):
-    return consul_values.decode(
+    return cached_values.decode(
         read(store, f"secret/{CACHE}").get("data", {}), get_identity(Place(store.near, SERVING))
     )
 
@@ -158,7 +157,7 @@ def test_deleted_objects_are_reported_until_they_return(store):
     assert_local_calls(store)
     for restore in restores:
         restore()
-    write_cache(store, {consul_values.VALUES_KEY: "e30="})
+    write_cache(store, {cached_values.VALUES_KEY: "e30="})
     wait_for(lambda: bool(read_cache(store)), "a repaired cache")
     wait_for_health(store)
 
@@ -175,7 +174,7 @@ def test_support_bundle_lacks_cache(store, tmp_path):
     store.lab.meshkit("support-bundle", "--write", str(tmp_path / "bundle.tar.gz"))
     with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
         text = b"".join(archive.extractfile(each).read() for each in archive if each.isfile())
-    stored = read(store, f"secret/{CACHE}")["data"][consul_values.VALUES_KEY]
+    stored = read(store, f"secret/{CACHE}")["data"][cached_values.VALUES_KEY]
     has_secret = any(each.encode() in text for each in (stored, read_cache(store).leaf["PrivateKeyPEM"].split("\n")[1]))
     assert (PROXY.encode() in text, has_secret) == (True, False)
 
@@ -217,7 +216,7 @@ def test_new_proxies_serve_own_namespace_with_expired_certificate_and_no_consul(
         authority = Authority()
         leaf = authority.issue(Place(store.near, SERVING), timedelta(minutes=-1))
         expired = replace(read_cache(store), trust_domain=TRUST_DOMAIN, roots=authority.pem, leaf=leaf)
-        write_cache(store, consul_values.encode(expired))
+        write_cache(store, cached_values.encode(expired))
         scale(store, SERVING, 2)
 
         assert_local_calls(store)

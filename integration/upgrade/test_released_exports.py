@@ -14,7 +14,7 @@ from expose import apps
 from federation.mesh import wait_for, writes
 
 from meshkit.lab import toolchain
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

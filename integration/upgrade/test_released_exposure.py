@@ -12,7 +12,7 @@ from meshkit.lab import toolchain
 from meshkit.mesh.federation import connections, lock, runner
 from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, SELECTOR
+from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, SELECTOR
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

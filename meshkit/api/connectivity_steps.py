@@ -48,7 +48,7 @@ from meshkit.services.expose import (
     verification,
 )
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.names import DENIED
+from meshkit.services.expose.pod.proxy_names import DENIED
 from meshkit.services.expose.proxy_config import find_places
 
 

@@ -22,7 +22,7 @@ from meshkit.diagnosis.trace.exposed.summary import BROKEN
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.expose import isolation_outcomes, proxy_status, traffic_rules
-from meshkit.services.expose.pod.names import NO_PODS, READY, UNKNOWN
+from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, UNKNOWN
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.observer import teams
 

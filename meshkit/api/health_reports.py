@@ -27,8 +27,9 @@ from meshkit.mesh.consul import versions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state import unfinished
 from meshkit.probes.control.agent_names import PROBE_RELEASE
-from meshkit.services.expose import proxy_config, proxy_names
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose import proxy_config
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 
 def read_status(context: Context) -> FederationState:

@@ -6,7 +6,7 @@ from meshkit.cli import console, outcomes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ChangeOptions, Destination, ExistingFederation, Source
 from meshkit.mesh.consul.config_entries import Action
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 HELP = """{summary}, in all datacenters.
 

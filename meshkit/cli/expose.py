@@ -13,7 +13,7 @@ from meshkit.cli.command_classes import App, DefaultGroup
 from meshkit.cli.federate import print_plan
 from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation, Output
 from meshkit.report import formatting
-from meshkit.services.expose.pod.names import READY, UNKNOWN
+from meshkit.services.expose.pod.proxy_names import READY, UNKNOWN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

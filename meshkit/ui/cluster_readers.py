@@ -36,7 +36,7 @@ from meshkit.services.exports import reader
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import Flow, merge_flows
 from meshkit.services.expose.meter import Meter, read_sample
-from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.pod.proxy_names import READY
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.observer import teams
 

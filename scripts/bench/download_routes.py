@@ -19,8 +19,7 @@ from meshkit.lab import lab, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import PROXY, SELECTOR
 
 CLIENT = Path(__file__).with_name("download_client.py")
 PROGRAM = Path(__file__).with_name("download_server.py")

@@ -23,7 +23,7 @@ from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 from meshkit.services.exports.manifests import COMPONENT
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 NAMES = ("exports-a", "exports-b", "exports-c")
 NAMESPACE = "bench-exports"

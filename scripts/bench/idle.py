@@ -17,7 +17,7 @@ from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Kube
 from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.command import run
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 NAMES = ("idle-a", "idle-b")
 PODS = {DEFAULT_NAMESPACE: "", SHARED_NAMESPACE: "", exports.NAMESPACE: SELECTOR}

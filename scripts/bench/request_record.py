@@ -13,8 +13,7 @@ from bench.command import Figures
 from bench.exposure import NAMESPACE, Bench
 from bench.plain_app import FAILING
 from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S
-from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY, SELECTOR
 
 CONNECTIONS = 256
 LOAD_S = 10.0

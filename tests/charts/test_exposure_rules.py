@@ -10,10 +10,10 @@ from charts.rendering import CHARTS
 from linux_only import require_programs
 from meshkit.base.pod.prometheus import format_metrics
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.services.expose.pod import health
-from meshkit.services.expose.pod.names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
-from meshkit.services.expose.pod.task_errors import MISSING
-from meshkit.services.expose.pod.view import Avoidance, View
+from meshkit.services.expose.pod import health_pages
+from meshkit.services.expose.pod.proxy_names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.proxy_view import Avoidance, View
+from meshkit.services.expose.pod.status_page import MISSING
 
 CHART = CHARTS / "mesh-probe"
 RULES = (CHART / "files" / "exposure-rules.yaml").read_text()
@@ -48,7 +48,9 @@ def scrape(imports=None, *, view=None, config=None, has_envoy=True, is_withdrawn
         "outcomes": {},
     }
     return format_metrics(
-        health.create_families(made, page | status if has_envoy else None, has_started=True, is_withdrawn=is_withdrawn)
+        health_pages.create_families(
+            made, page | status if has_envoy else None, has_started=True, is_withdrawn=is_withdrawn
+        )
     )
 
 
@@ -156,5 +158,5 @@ def test_each_rule_has_a_case_in_which_it_fires():
 
 @pytest.mark.parametrize("name", CASES)
 def test_reasons_are_codes_of_causes(name):
-    reasons = {*re.findall(r'reason="(\w+)"', CASES[name][0]), *health.REASONS.values()}
+    reasons = {*re.findall(r'reason="(\w+)"', CASES[name][0]), *health_pages.REASONS.values()}
     assert reasons <= {cause.code for cause in EXPOSURE_CAUSES}

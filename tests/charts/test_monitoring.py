@@ -24,8 +24,8 @@ from meshkit.probes.probe_report import TargetStatus
 from meshkit.probes.reasons import INCONCLUSIVE, OK, PROBER_FAULTS
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import Series
-from meshkit.services.expose.pod import counters
-from meshkit.services.expose.pod.names import COUNTERS
+from meshkit.services.expose.pod import traffic_counters
+from meshkit.services.expose.pod.proxy_names import COUNTERS
 
 CHART = CHARTS / "mesh-probe"
 TESTS = Path(__file__).with_name("rules_test.yaml")
@@ -184,10 +184,10 @@ def _metrics() -> Metrics:
 
 def _find_proxy_metrics() -> set[str]:
     """Return the names of all metrics of an exposure's proxy."""
-    source = "".join(path.read_text() for path in Path(counters.__file__).parent.glob("*.py"))
+    source = "".join(path.read_text() for path in Path(traffic_counters.__file__).parent.glob("*.py"))
     return {
-        *(f"{counters.PREFIX}{key}_total" for key in COUNTERS),
-        *(f"{counters.PREFIX}{key}" for key in counters.GAUGES),
+        *(f"{traffic_counters.PREFIX}{key}_total" for key in COUNTERS),
+        *(f"{traffic_counters.PREFIX}{key}" for key in traffic_counters.GAUGES),
         *re.findall(r'"(meshkit_[a-z_]+)"', source),
     }
 

@@ -25,7 +25,7 @@ from meshkit.probes.control import runs
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.services.expose import isolation
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.names import DENIED, NO_PODS, PROXY
+from meshkit.services.expose.pod.proxy_names import DENIED, NO_PODS, PROXY
 
 CHECK = "check --connectivity --yes"
 

@@ -9,7 +9,7 @@ import pytest
 from fakes.releases import NAMES, FakeReleases, FakeTraffic
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from meshkit.services.rollouts import caller_limits
 
 OPEN = {"service": "backend"}

@@ -11,7 +11,7 @@ from fakes.releases import NAMES, FakeReleases, FakeTraffic, list_kills
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.services.expose import meter
 from meshkit.services.expose.planning.objects import is_own
-from meshkit.services.expose.pod.names import NO_PODS, REFUSED, RULES
+from meshkit.services.expose.pod.proxy_names import NO_PODS, REFUSED, RULES
 from meshkit.services.rollouts.valves import Valves
 
 EXPOSE, DEPLOY, ROLLBACK = [{"service": "backend"}], "deploy -f app.yaml --yes", "deploy rollback backend --yes"

@@ -25,7 +25,7 @@ from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import Leg
 from meshkit.services.exports import reader
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 run = test_service_exports.run
 off = test_service_exports.off

@@ -12,7 +12,7 @@ from fakes.proxies import FakeProxies
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod.names import NO_PODS, PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import NO_PODS, PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 

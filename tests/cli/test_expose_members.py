@@ -19,7 +19,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import permissions
-from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from released import COMMITS, extract
 
 EXPOSE = "expose eks/shop/db --to aks/shop"

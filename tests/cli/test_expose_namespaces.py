@@ -13,7 +13,7 @@ from meshkit.clusters import clients
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup import archive
-from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 EXPOSE_OLD = "expose eks/old/api --to aks"

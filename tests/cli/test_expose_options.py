@@ -13,7 +13,7 @@ from meshkit.base.files import formats
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.state.state_files import FederationIdentity
-from meshkit.services.expose.pod.names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
 from released import COMMITS, extract
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"

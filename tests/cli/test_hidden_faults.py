@@ -14,7 +14,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod.names import MEMORY, REFUSED
+from meshkit.services.expose.pod.proxy_names import MEMORY, REFUSED
 
 shop = test_trace_exposures.shop
 

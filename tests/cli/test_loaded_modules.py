@@ -35,7 +35,7 @@ UNUSED_BY_ALL = {
     "meshkit.mesh.federation.charts.official.chart",
     "meshkit.mesh.federation.runner",
     "meshkit.provision",
-    "meshkit.services.expose.pod.envoy",
+    "meshkit.services.expose.pod.envoy_control",
 }
 PROBING = {"dns", "meshkit.probes.mechanisms", "meshkit.probes.transport"}
 TRACERS = {"meshkit.diagnosis.trace.mesh", "meshkit.diagnosis.trace.plain"}

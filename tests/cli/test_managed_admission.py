@@ -9,7 +9,7 @@ from meshkit.base.pod.errors import StatusError
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.backends.kube_errors import create_status_error
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import workloads
 from meshkit.services.expose import proxy_objects
-from meshkit.services.expose.pod.names import PROGRAM_MAP
+from meshkit.services.expose.pod.proxy_names import PROGRAM_MAP
 
 
 @pytest.fixture

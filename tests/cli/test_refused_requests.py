@@ -23,7 +23,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.probes.pod.recent import COLUMNS
-from meshkit.services.expose.pod.names import NO_PODS
+from meshkit.services.expose.pod.proxy_names import NO_PODS
 from probes.control.test_results import packed, store, window
 
 fleet = test_deploy.fleet

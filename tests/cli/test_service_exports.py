@@ -13,7 +13,7 @@ from meshkit.mesh.federation import runner
 from meshkit.services.exports import definitions, removal
 from meshkit.services.exports.preflight import GKE_IMPORTS
 from meshkit.services.expose import isolation_outcomes
-from meshkit.services.expose.pod.names import NO_PODS, RULES
+from meshkit.services.expose.pod.proxy_names import NO_PODS, RULES
 
 
 @pytest.fixture

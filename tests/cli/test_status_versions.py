@@ -9,8 +9,7 @@ from fakes.proxies import FakeProxies
 from meshkit import __version__
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.proxy_names import VERSION
+from meshkit.services.expose.pod.proxy_names import PROXY, VERSION
 
 PROXIES = Ref("Deployment", PROXY, "web")
 AGENT = Ref("Deployment", "mesh-probe", "consul")

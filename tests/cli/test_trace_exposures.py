@@ -31,8 +31,8 @@ from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
-from meshkit.services.expose.pod.task_errors import MISSING
+from meshkit.services.expose.pod.proxy_names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.status_page import MISSING
 
 PATH, POD = "aks/web eks/shop/api", "10.0.0.9:8080"
 CALLER, SERVER = get_identity(Place("aks", "web")), get_identity(Place("eks", "shop"))

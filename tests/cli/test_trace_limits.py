@@ -7,7 +7,7 @@ import pytest
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
 from meshkit.diagnosis.trace.exposed.collect import survey
 from meshkit.mesh.consul import gateway_refusals
-from meshkit.services.expose.pod.names import CLOSED, MEMORY, REFUSED
+from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, REFUSED
 
 # ruff: noqa: F811 - the fixture
 

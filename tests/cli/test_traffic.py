@@ -7,9 +7,9 @@ import pytest
 
 from fakes.proxies import FakeProxies
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod import counters
-from meshkit.services.expose.pod.endings import Endings
-from meshkit.services.expose.pod.view import View
+from meshkit.services.expose.pod import traffic_counters
+from meshkit.services.expose.pod.envoy_lines import Endings
+from meshkit.services.expose.pod.proxy_view import View
 from meshkit.ui.cluster_readers import TrafficReader
 
 RATES = {"upstream_rq_completed": 50, "upstream_rq_5xx": 5, "upstream_cx_rx_bytes_total": 1 << 20}
@@ -40,7 +40,7 @@ def exposed(world, meshkit, cut, protocol):
         stats = {key: round(rate * now) for key, rate in RATES.items()} | {"upstream_rq_time": [(70.5, 50 * now)]}
         stats = {f"cluster.to.backend.8080.eks.{key}": value for key, value in stats.items()}
         status = json.loads(read_status(namespace, "/status")[1])
-        page = counters.create_page(View(fake.read(name, namespace)), status, stats, Endings(cut=cut))
+        page = traffic_counters.create_page(View(fake.read(name, namespace)), status, stats, Endings(cut=cut))
         return 200, json.dumps(page | {"clock_s": now})
 
     for name, cluster in world.clusters.items():

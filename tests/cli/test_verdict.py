@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.mesh.checks.check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS
-from meshkit.services.expose.pod.names import COUNTERS, NO_PODS, PROXY, REFUSED
+from meshkit.services.expose.pod.proxy_names import COUNTERS, NO_PODS, PROXY, REFUSED
 from meshkit.ui import live_overview
 from meshkit.ui.watchers import Intervals, Watcher
 from meshkit.ui.world import World

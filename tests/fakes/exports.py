@@ -15,7 +15,7 @@ from meshkit.services.exports.pod import documents
 from meshkit.services.exports.pod.inventory import WATCHES
 from meshkit.services.exports.pod.reconciler import Reconciler
 from meshkit.services.expose.planning.sites import POLICY_ENTRIES, Site
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 SITE = Site("aks", SHARED_NAMESPACE, "consul", "consul:8501", "gateway", 443, scrapers=(), options={POLICY_ENTRIES: 24})
 HTTP = {"name": "http", "port": 80, "appProtocol": "http"}

@@ -5,8 +5,16 @@ from functools import partial
 
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.services.expose.pod.names import CONFIG_KEY, DRAINED, PROXY, READY, REVOKED_ROOTS_KEY, RULES, UNREACHABLE
-from meshkit.services.expose.pod.status import DestinationStatus
+from meshkit.services.expose.pod.proxy_names import (
+    CONFIG_KEY,
+    DRAINED,
+    PROXY,
+    READY,
+    REVOKED_ROOTS_KEY,
+    RULES,
+    UNREACHABLE,
+)
+from meshkit.services.expose.pod.status_page import DestinationStatus
 
 
 class FakeProxies:

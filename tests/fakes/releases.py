@@ -16,8 +16,8 @@ from fakes.proxies import FakeProxies
 from meshkit.clusters import clients
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod import peers
-from meshkit.services.expose.pod.names import COUNTERS, DRAINED, NO_PODS, READY, RULES
+from meshkit.services.expose.pod import peer_routing
+from meshkit.services.expose.pod.proxy_names import COUNTERS, DRAINED, NO_PODS, READY, RULES
 
 TAGS = {
     "aks": {"env": "prod", "cloud": "aks"},
@@ -109,7 +109,7 @@ class FakeTraffic(FakeProxies):
         """Return where the proxies in aks send requests."""
         rules = self.read("aks", "shop", RULES)
         found = {
-            name: peers.Destination(
+            name: peer_routing.Destination(
                 DRAINED
                 if name in rules["drained"].get("backend", ())
                 else NO_PODS
@@ -120,10 +120,10 @@ class FakeTraffic(FakeProxies):
             )
             for name, tag in self._read_tags()
         }
-        return peers.reserve(
+        return peer_routing.reserve(
             found,
             rules["shares"].get("backend", {}),
-            partial(peers.choose, weights=rules["weights"].get("backend", {}), here="aks", before=()),
+            partial(peer_routing.choose, weights=rules["weights"].get("backend", {}), here="aks", before=()),
         )
 
     def _read_tags(self):

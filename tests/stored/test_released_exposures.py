@@ -15,7 +15,7 @@ from linux_only import needs_linux
 from meshkit import Fleet
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation.state.state_directory import root
-from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY
 from released import COMMITS, extract
 
 pytestmark = needs_linux("the code of released commits")

@@ -12,9 +12,9 @@ from meshkit.base.errors import UnreachableError
 from meshkit.clusters.backends.consul import ConsulClient
 from meshkit.probes.pod import config, mesh_certificate
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod import consul_values
-from meshkit.services.expose.pod.agent import Agent, ProxyTask
-from meshkit.services.expose.pod.consul_reader import ConsulReader
+from meshkit.services.expose.pod import cached_values
+from meshkit.services.expose.pod.consul_tasks import ConsulReader
+from meshkit.services.expose.pod.proxy_agent import Agent, ProxyTask
 
 pytestmark = pytest.mark.lab  # for its Consul
 
@@ -177,7 +177,7 @@ def test_restored_secondary_without_primary_admits_no_denied_caller(primary, sec
         primary.close()
         client.restore_snapshot(snapshot)
     secondary.wait_for_ca()
-    new = Reader(secondary, credentials, consul_values.get_values(running.view))
+    new = Reader(secondary, credentials, cached_values.get_values(running.view))
 
     assert (secondary.read_action("shop"), running.admits(), new.admits()) == ("allow", False, False)
     assert new.view.leaf
@@ -190,7 +190,7 @@ def test_permission_stays_while_emptied_secondary_catches_up(primary, secondary)
         primary.write_intention("web", f"other-{number}", "allow")
     primary.write_intention("web", "shop", "allow")
     wait_for(lambda: running.poll() and running.admits(), "the permission")
-    new = Reader(secondary, credentials, consul_values.get_values(running.view))
+    new = Reader(secondary, credentials, cached_values.get_values(running.view))
 
     def has_caught_up():
         assert (running.admits(), new.admits()) == (True, True)

@@ -34,7 +34,7 @@ from meshkit.mesh.federation.datacenter_values import get_probe_images
 from meshkit.mesh.federation.install import charts
 from meshkit.mesh.federation.install.workloads import wait_until_ready
 from meshkit.services.expose import exposures
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 from meshkit.services.expose.steering import Steering
 
 TASK = "application"

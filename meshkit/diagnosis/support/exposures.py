@@ -14,7 +14,8 @@ from meshkit.diagnosis.support.document import File, UnavailableItem
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.exports.manifests import COMPONENT
-from meshkit.services.expose import proxy_config, proxy_names, proxy_status
+from meshkit.services.expose import proxy_config, proxy_status
+from meshkit.services.expose.pod import proxy_names
 
 
 def read_proxies(context: Context, dc: Datacenter, since_s: float) -> Iterator[File | UnavailableItem]:

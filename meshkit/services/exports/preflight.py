@@ -18,8 +18,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import definitions
 from meshkit.services.exports.definitions import GROUP, VERSIONS
 from meshkit.services.expose import proxies
-from meshkit.services.expose.pod.endpoints import is_within
-from meshkit.services.expose.pod.names import IMPORT_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
+from meshkit.services.expose.pod.proxy_view import is_within
 
 MIN_VERSION = (1, 30)
 """The first version of Kubernetes with ValidatingAdmissionPolicies."""

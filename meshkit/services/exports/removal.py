@@ -22,7 +22,7 @@ from meshkit.services.exports import definitions, rights, workloads, zones
 from meshkit.services.exports.manifests import COMPONENT, get_ref
 from meshkit.services.exports.pod.conditions import Condition, create_status
 from meshkit.services.expose import proxies, proxy_index
-from meshkit.services.expose.pod.names import IMPORT_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
 from meshkit.services.expose.proxy_config import find_places
 
 TASK = "controllers"

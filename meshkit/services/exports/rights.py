@@ -10,7 +10,7 @@ from meshkit.services.exports.definitions import GROUP
 from meshkit.services.exports.manifests import DNS_SERVER, create_object
 from meshkit.services.exports.pod.documents import PEERS
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
-from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SERVICE_LABEL
 
 RBAC = "rbac.authorization.k8s.io"
 DISCOVERY = "discovery.k8s.io"

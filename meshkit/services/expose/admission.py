@@ -20,8 +20,9 @@ from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.programs import specs
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_names, proxy_objects
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose import proxy_objects
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 EXCEEDED = "exceeded quota"
 REFUSAL = re.compile(r"(exceeded|failed) quota|usage per (Container|Pod)|ratio per (Container|Pod)|\.resources\.")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
-from meshkit.services.expose.pod.status import AvoidedPod
+from meshkit.services.expose.pod.status_page import AvoidedPod
 
 
 def merge(reported: Iterable[AvoidedPod]) -> list[AvoidedPod]:

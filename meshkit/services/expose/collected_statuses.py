@@ -13,9 +13,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import call_all, call_together
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader
-from meshkit.services.expose.pod.status import REQUIRED_KEYS, ProxyStatus
-from meshkit.services.expose.pod.view import Json
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import REQUIRED_KEYS, ProxyStatus
 
 MIN_NAMESPACES = 3
 PODS_PER_REQUEST = 40

@@ -27,7 +27,7 @@ from meshkit.mesh.federation.steps.settings import create_accessor
 from meshkit.services.expose import namespaces
 from meshkit.services.expose.planning.configs import PREFIX, get_identity
 from meshkit.services.expose.planning.objects import create_object, is_current, is_own
-from meshkit.services.expose.pod.names import PROXY, REVOKED_ROOTS_KEY
+from meshkit.services.expose.pod.proxy_names import PROXY, REVOKED_ROOTS_KEY
 from meshkit.services.expose.proxy_config import find_places
 
 DESCRIPTION = "meshkit: proxies of "

@@ -13,7 +13,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_files import DAMAGE
-from meshkit.services.expose.pod.names import CONFIG_KEY
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 
 T = TypeVar("T")
 

@@ -29,7 +29,7 @@ from meshkit.services.expose import (
 )
 from meshkit.services.expose.planning.objects import is_own_service
 from meshkit.services.expose.planning.services import is_headless
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 HOST = re.compile(r"\w[-\w.]{0,252}", re.ASCII)

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from meshkit.services.expose.pod.names import COUNTERS, READY
+from meshkit.services.expose.pod.proxy_names import COUNTERS, READY
 
 
 @dataclass(frozen=True)

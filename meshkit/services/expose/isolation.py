@@ -25,7 +25,6 @@ from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.series import Series
-from meshkit.services.expose import proxy_names
 from meshkit.services.expose.isolation_outcomes import (
     ALLOWED,
     ANNOTATION,
@@ -41,7 +40,8 @@ from meshkit.services.expose.isolation_outcomes import (
     read,
     read_policy,
 )
-from meshkit.services.expose.pod.names import MESH_PORT, PROXY
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import MESH_PORT, PROXY
 
 CONNECTED = frozenset({"ok", "server_error"})
 """The results of probes whose connection has opened."""

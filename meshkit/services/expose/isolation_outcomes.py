@@ -9,7 +9,7 @@ from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.exposure import EVERYONE, Exposure, Place
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 ANNOTATION = "meshkit.dev/isolation"
 ISOLATED = "isolated"

@@ -20,7 +20,7 @@ from meshkit.deploy import routed_services
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import member_records
 from meshkit.services.expose.planning.objects import is_own, is_own_service
-from meshkit.services.expose.pod.names import IMPORT_LABEL, MEMBER_LABEL, PROXY
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, MEMBER_LABEL, PROXY
 
 TAKEN_BACK = "stays without meshkit's labels, because you have replaced the imported Service"
 RESTORED = "selects the pods of its release again"

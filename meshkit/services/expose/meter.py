@@ -14,11 +14,12 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_names, proxy_status
+from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import Counts, Flow, merge_flows
-from meshkit.services.expose.pod.names import COUNTERS, READY
-from meshkit.services.expose.pod.status import AvoidedPod, Outcomes
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import COUNTERS, READY
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import AvoidedPod, Outcomes
 
 POD_TIMEOUT_S = 6.0
 UNREADY_TIMEOUT_S = 3.0

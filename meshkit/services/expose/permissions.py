@@ -19,7 +19,7 @@ from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET
 from meshkit.probes.pod.expected_exposures import INDEX
-from meshkit.services.expose.pod.names import RULES
+from meshkit.services.expose.pod.proxy_names import RULES
 
 HINT = (
     "ask a cluster administrator for these permissions in all clusters. They include reading Consul's management "

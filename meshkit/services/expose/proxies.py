@@ -34,10 +34,9 @@ from meshkit.services.expose import (
     traffic_rules,
 )
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod import task_errors
-from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.pod import status_page
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES, SELECTOR
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.expose.proxy_names import SELECTOR
 from meshkit.services.expose.proxy_objects import OWN_KINDS
 
 TASK = "exposures"
@@ -180,7 +179,7 @@ def _wait(context: Context, place: Place) -> None:
             return f"pod {old[0]} has not applied its configuration yet"
         for pod, page in pages.items():  # the cache makes a pod ready without Consul
             error = page["errors"].get("consul")
-            if error and task_errors.classify("consul", error) != task_errors.CANNOT_SIGN:
+            if error and status_page.classify_error("consul", error) != status_page.CANNOT_SIGN:
                 return f"pod {pod} can't read from Consul: {error}"
         has_old_pods = any(page.get("has_old_pods") for page in pages.values())
         return "old proxy pods still finish their connections" if has_old_pods else ""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.pod.kubernetes import ACCOUNT
 from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.services.expose.pod.names import CACHE, PROGRAM_MAP, PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import CACHE, PROGRAM_MAP, PROXY, RULES
 
 TOKEN_S = 600
 """The shortest lifetime that Kubernetes allows. A re-created account invalidates the token until its renewal."""

@@ -16,8 +16,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import documents
 from meshkit.services.expose.planning import caller_rules, configs
 from meshkit.services.expose.planning.sites import ENDPOINT_RANGES, POLICY_ENTRIES, ControllerSettings, Site
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.proxy_names import PROXY
+from meshkit.services.expose.pod.proxy_view import Json
 
 MONITORING_NAMESPACES = ("monitoring",)
 """The default of monitoring.namespaces in the mesh probe's chart."""

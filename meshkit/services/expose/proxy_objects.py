@@ -22,19 +22,22 @@ from meshkit.mesh.federation import datacenter_values
 from meshkit.services.expose import proxy_account, proxy_config
 from meshkit.services.expose.planning.objects import create_document, create_import, create_object, create_policy
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
-from meshkit.services.expose.pod import envoy
-from meshkit.services.expose.pod.names import (
+from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod.proxy_names import (
     AGENT_PORT,
     ALIVE_PORT,
+    CONTROL_CONTAINER,
+    GREETING_FILES,
     MEMORY_VARIABLE,
     MESH_PORT,
     NEW_PORT_NAME,
+    POD_LABELS,
     PROGRAM_MAP,
     PROXY,
     SHARED_VARIABLE,
     UID_VARIABLE,
+    VERSION,
 )
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES, POD_LABELS, VERSION
 
 GRACE_S = 120
 SETTINGS = "meshkit.dev/settings"
@@ -73,7 +76,7 @@ OWN_KINDS = (
 
 PROGRAM = Program(
     name="program",
-    module="meshkit.services.expose.pod.main",
+    module="meshkit.services.expose.pod.proxy_main",
     files=(
         RUNTIME,
         "meshkit/services/expose/pod/*.py",
@@ -236,7 +239,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
         "proxy",
         image=envoy_image,
         command=["/usr/local/bin/envoy", "--config-path", "bootstrap.json", "--disable-hot-restart"],
-        args=["--concurrency", str(applied.workers), *envoy.OPTIONS],
+        args=["--concurrency", str(applied.workers), *envoy_control.OPTIONS],
         resources=proxy_settings.get_resources(settings, for_agent=False),
         ports=[{"name": NEW_PORT_NAME, "containerPort": MESH_PORT}],
         livenessProbe=LIVENESS,

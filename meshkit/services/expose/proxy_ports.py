@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import ExposedPort, Exposure, Member, split_all
-from meshkit.services.expose.pod.names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
 
 MAX_PORTS = 1000
 """A limit that keeps the desired state below the size limit of its Secret."""

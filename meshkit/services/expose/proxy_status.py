@@ -14,10 +14,10 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_names
-from meshkit.services.expose.pod.names import AGENT_PORT, NO_APPLICATION, READY, UNKNOWN
-from meshkit.services.expose.pod.status import REQUIRED_KEYS, DestinationStatus, ProxyStatus
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, NO_APPLICATION, READY, UNKNOWN
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import REQUIRED_KEYS, DestinationStatus, ProxyStatus
 
 TIMEOUT_S = 10.0
 

@@ -17,7 +17,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import credentials, leftover_services, member_records, proxy_objects
 from meshkit.services.expose.planning.objects import create_object, is_current, is_own, is_own_service
 from meshkit.services.expose.planning.services import is_headless
-from meshkit.services.expose.pod.names import CACHE, PROXY
+from meshkit.services.expose.pod.proxy_names import CACHE, PROXY
 from meshkit.services.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE
 
 ObjectChange = tuple[Literal["create", "update", "delete"], Ref, Manifest]

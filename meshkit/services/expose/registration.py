@@ -7,7 +7,7 @@ from meshkit.clusters.backends.base.consul import Consul
 from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation.server_versions import find_oldest_version
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.catalog_entry import create_writes
+from meshkit.services.expose.pod.consul_tasks import create_writes
 
 
 def register(consul: Consul, place: Place, address: str) -> None:

@@ -15,7 +15,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import mesh_ca
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.services.expose import namespaces, proxy_status
-from meshkit.services.expose.pod.status import Trust
+from meshkit.services.expose.pod.status_page import Trust
 from meshkit.services.expose.proxy_config import find_places
 
 TASK = "proxies"

@@ -15,7 +15,7 @@ from meshkit.clusters.steps import Step
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.probes.control import command_records
 from meshkit.services.expose import exposures, namespaces, proxy_config, proxy_status, traffic_rules
-from meshkit.services.expose.pod.names import ALL, DRAINED, NO_PODS, READY
+from meshkit.services.expose.pod.proxy_names import ALL, DRAINED, NO_PODS, READY
 from meshkit.services.expose.traffic_rules import Rules
 
 MAX_WEIGHT = 10_000

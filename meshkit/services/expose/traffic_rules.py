@@ -19,7 +19,7 @@ from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import documents, namespaces, proxy_config
 from meshkit.services.expose.planning.objects import create_document
-from meshkit.services.expose.pod.names import ALL, EXPORT_SEPARATOR, RULES
+from meshkit.services.expose.pod.proxy_names import ALL, EXPORT_SEPARATOR, RULES
 
 
 @dataclass(frozen=True)

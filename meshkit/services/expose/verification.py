@@ -14,9 +14,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.protocols.catalog import RISKS
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import exposures, isolation, namespaces, proxy_status
-from meshkit.services.expose.pod.hosts import CAREFUL_S
-from meshkit.services.expose.pod.names import DENIED, READY, REFUSAL, UNKNOWN, UNREACHABLE
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.proxy_names import DENIED, READY, REFUSAL, UNKNOWN, UNREACHABLE
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.self_tests import CAREFUL_S
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 

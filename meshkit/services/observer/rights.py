@@ -15,7 +15,7 @@ from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.exports.definitions import GROUP
 from meshkit.services.exports.manifests import create_object
 from meshkit.services.exports.rights import DISCOVERY, RBAC, allow
-from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from meshkit.services.observer.pod.allowlist import MESH_WORKLOADS
 
 READ = ("get", "list")

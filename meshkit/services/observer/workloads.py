@@ -23,7 +23,7 @@ PROGRAM = Program(
     files=(
         RUNTIME,
         "meshkit/services/observer/pod/*.py",
-        "meshkit/services/expose/pod/names.py",
+        "meshkit/services/expose/pod/proxy_names.py",
         "meshkit/mesh/consul/names.py",
         "meshkit/base/model/observer.py",
     ),

@@ -15,8 +15,8 @@ from meshkit.deploy import rendered_objects
 from meshkit.deploy.release import Expose
 from meshkit.deploy.target import Target
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_names
 from meshkit.services.expose.planning.objects import is_own
+from meshkit.services.expose.pod import proxy_names
 from meshkit.services.rollouts import ingresses
 
 RANGES_HINT = (

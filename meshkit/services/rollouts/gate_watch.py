@@ -18,7 +18,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import Counts, Flow
 from meshkit.services.expose.meter import Meter, read_sample
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import SELECTOR
 from meshkit.services.rollouts import blind_spots, gates, hidden_faults
 
 POLL_S = 0.4

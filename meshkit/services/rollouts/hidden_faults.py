@@ -10,8 +10,8 @@ from meshkit.base.model.exposure import Exposure
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import avoided_pods, proxy_status
 from meshkit.services.expose.meter import Meter
-from meshkit.services.expose.pod.names import NO_APPLICATION
-from meshkit.services.expose.pod.status import ProxyStatus
+from meshkit.services.expose.pod.proxy_names import NO_APPLICATION
+from meshkit.services.expose.pod.status_page import ProxyStatus
 from meshkit.services.rollouts.gates import Verdict
 
 AVOIDED = "correct the release, or let its readiness probe fail while a pod can't answer"

@@ -15,7 +15,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_config, proxy_status, steering, traffic_rules
-from meshkit.services.expose.pod.names import DENIED, NO_APPLICATION, READY, UNKNOWN, UNREACHABLE, WHOLE
+from meshkit.services.expose.pod.proxy_names import DENIED, NO_APPLICATION, READY, UNKNOWN, UNREACHABLE, WHOLE
 from meshkit.services.expose.traffic_rules import Rules
 
 TASK = "traffic"

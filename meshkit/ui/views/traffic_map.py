@@ -19,7 +19,7 @@ from meshkit.base.platforms.catalog import get_title
 from meshkit.report.formatting import count, format_duration, format_share
 from meshkit.report.html.markup import Markup, scroll, tag
 from meshkit.report.traffic_output import Group, format_rate, format_throughput, is_failing, sort_flows
-from meshkit.services.expose.pod.names import DRAINED, READY
+from meshkit.services.expose.pod.proxy_names import DRAINED, READY
 from meshkit.services.expose.prices import CLOUDS
 from meshkit.ui.cluster_readers import UNKNOWN
 from meshkit.ui.live_overview import KINDS, Link, Overview, create_links, is_broken, is_busy

@@ -14,7 +14,7 @@ from meshkit.report.formatting import count
 from meshkit.report.html.markup import Content, Markup, section, sign, table, tag
 from meshkit.report.traffic_output import Group, is_failing, sort_flows
 from meshkit.services.expose.flows import Flow
-from meshkit.services.expose.pod.names import DRAINED, EXPORT_SEPARATOR, READY
+from meshkit.services.expose.pod.proxy_names import DRAINED, EXPORT_SEPARATOR, READY
 from meshkit.services.expose.requests.listing import RequestReport
 from meshkit.services.expose.requests.model import SLOW, RecordedRequest
 from meshkit.ui.live_overview import Overview

@@ -21,7 +21,7 @@ WHOLE = OK + b"Content-Length: 3\r\n\r\nabc"
 OWN_CONNECTIONS = {
     "base/pod/transport.py",
     "diagnosis/connectivity/pod/program.py",  # it hashes a download in blocks, and reports how much has arrived
-    "services/expose/pod/trial_requests.py",  # it needs the sockets, to test tunnels and greetings
+    "services/expose/pod/direct_tests.py",  # it needs the sockets, to test tunnels and greetings
 }
 
 

@@ -39,7 +39,7 @@ SMALL = [
     transfers.PROGRAM,
 ]
 FEDERATION = described()
-PROXY_MODULE = "services/expose/pod/main.py"
+PROXY_MODULE = "services/expose/pod/proxy_main.py"
 PRINT_AGENT = """
 import sys
 from meshkit.probes.control.agent_program import AGENT

@@ -33,7 +33,7 @@ from meshkit.clusters.wrappers.deletions import GuardedHelm, GuardedKube
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.install import charts
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 CLUSTER = PlainCluster("aks", "aks-context", "shop")
 CLAIM = Ref("PersistentVolumeClaim", "data", "shop")

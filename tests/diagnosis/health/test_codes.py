@@ -8,7 +8,7 @@ from meshkit.diagnosis.health.catalog import CHECKS
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
-from meshkit.services.expose.pod import health
+from meshkit.services.expose.pod import health_pages
 
 OF_CHECKS = {check.code for check in CHECKS}
 OF_CAUSES = {cause.code for cause in (*MESH_CAUSES, *EXPOSURE_CAUSES)}
@@ -21,7 +21,7 @@ OF_CAUSES = {cause.code for cause in (*MESH_CAUSES, *EXPOSURE_CAUSES)}
         pytest.param({code for check in CHECKS for code in check.caused_by}, OF_CHECKS, id="origins"),
         pytest.param(set(exposures.CAUSED_BY), OF_CAUSES, id="consequences"),
         pytest.param(issues.DENIALS, OF_CAUSES, id="denials"),
-        pytest.param({*health.REASONS.values(), health.NO_ENVOY}, OF_CAUSES, id="metrics of proxies"),
+        pytest.param({*health_pages.REASONS.values(), health_pages.NO_ENVOY}, OF_CAUSES, id="metrics of proxies"),
         pytest.param(exit_codes.UNREACHABLE, OF_CHECKS | OF_CAUSES, id="exit codes"),
     ],
 )

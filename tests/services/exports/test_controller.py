@@ -16,7 +16,7 @@ from meshkit.services.exports import workloads
 from meshkit.services.exports.pod import admission, documents, import_objects, importer, listeners, merge
 from meshkit.services.exports.pod.documents import Entry, Listeners, Port, State
 from meshkit.services.expose.planning import caller_rules, configs
-from meshkit.services.expose.pod.view import View
+from meshkit.services.expose.pod.proxy_view import View
 
 KEY = "backend_shop.80"
 

@@ -13,7 +13,7 @@ from meshkit.base.model.shared_exposure import SharedExposure
 from meshkit.services.exports.pod import documents, listeners, port_pool
 from meshkit.services.exports.pod.documents import Listeners
 from meshkit.services.expose.planning import caller_rules, objects
-from meshkit.services.expose.pod.names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
 
 TEAMS = ("shop", "bank", "web")
 GUESTS = ((), (), ("ingress",), ("ingress", "web"))

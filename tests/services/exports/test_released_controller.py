@@ -9,7 +9,7 @@ from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.services.exports.pod import documents, exchange
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
-from meshkit.services.expose.pod.names import CONFIG_KEY
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 
 REWRITE = """
 import json, sys

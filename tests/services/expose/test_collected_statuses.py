@@ -11,7 +11,7 @@ from meshkit import Fleet
 from meshkit.base.kubernetes import create_namespace
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import collected_statuses
-from meshkit.services.expose.pod.names import NO_PODS
+from meshkit.services.expose.pod.proxy_names import NO_PODS
 
 TEAMS = [f"team-{number}" for number in range(5)]
 

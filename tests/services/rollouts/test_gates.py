@@ -9,8 +9,8 @@ import pytest
 from meshkit.base.model.exposure import ExposedPort
 from meshkit.deploy.strategy import Gate
 from meshkit.services.expose.flows import Counts
-from meshkit.services.expose.pod import peers
-from meshkit.services.expose.pod.names import NO_PODS, READY, WHOLE
+from meshkit.services.expose.pod import peer_routing
+from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, WHOLE
 from meshkit.services.rollouts import confidence, gates
 
 END_S = 140
@@ -156,5 +156,8 @@ def test_bound_of_quantile_has_its_confidence_in_small_baselines():
     ],
 )
 def test_share_applies_only_while_other_cluster_is_ready(share, other, weights):
-    found = {"a": peers.Destination(READY, 0.001, ""), "b": peers.Destination(other, 0.07, "")}
-    assert peers.reserve(found, {"a": share}, partial(peers.choose, weights={}, here="a", before=())) == weights
+    found = {"a": peer_routing.Destination(READY, 0.001, ""), "b": peer_routing.Destination(other, 0.07, "")}
+    assert (
+        peer_routing.reserve(found, {"a": share}, partial(peer_routing.choose, weights={}, here="a", before=()))
+        == weights
+    )

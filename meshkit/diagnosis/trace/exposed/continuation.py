@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.exposed.causes.access import CAUSES, CONTINUES
 from meshkit.diagnosis.trace.exposed.causes.route import EGRESS_DENIED, NOT_EXPOSED
 from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
 from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 BEFORE: frozenset[Hop] = frozenset({"source pod", "dns", "egress policy", "network", "load balancer", "ingress policy"})
 """The hops of the first trace that the trace of the exposure doesn't pass."""

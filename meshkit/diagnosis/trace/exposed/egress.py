@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.base.kubernetes import get_name, is_selected
 from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.services.expose.proxy_names import POD_LABELS
+from meshkit.services.expose.pod.proxy_names import POD_LABELS
 
 
 def find_blocking(

@@ -23,16 +23,10 @@ from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.services.expose import avoided_pods
-from meshkit.services.expose.pod.names import NOT_ADMITTED, REFUSAL
-from meshkit.services.expose.pod.outcomes import MIN_PERIOD_S
-from meshkit.services.expose.pod.status import (
-    AvoidedPod,
-    DestinationStatus,
-    Outcomes,
-    ProxyStatus,
-    is_failing,
-)
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
+from meshkit.services.expose.pod.status_page import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 from meshkit.services.expose.requests.model import APPLICATION, OK, RecordedRequest
 

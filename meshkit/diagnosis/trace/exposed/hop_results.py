@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.exposed.causes.replicas import HOPS
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
 from meshkit.diagnosis.trace.exposed.legs import Entry
-from meshkit.services.expose.pod.names import UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 
 MIN_POD_REQUESTS = 20
 MIN_REQUESTS = 60

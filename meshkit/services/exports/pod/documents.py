@@ -11,7 +11,7 @@ from meshkit.base.files import formats
 from meshkit.base.kubernetes import Manifest
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.services.expose.planning.objects import create_document
-from meshkit.services.expose.pod.names import CONFIG_KEY
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 
 PEERS = "meshkit-peers"
 HEADLESS = "Headless"

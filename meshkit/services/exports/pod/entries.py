@@ -15,8 +15,8 @@ from meshkit.services.exports.pod.documents import CLUSTER_SET_IP, HEADLESS, Ent
 from meshkit.services.exports.pod.inventory import PROPERTIES, Inventory
 from meshkit.services.expose.planning import services
 from meshkit.services.expose.planning.sites import ENDPOINT_RANGES, ControllerSettings
-from meshkit.services.expose.pod.endpoints import get_hostname, is_within
-from meshkit.services.expose.pod.names import SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_view import get_hostname, is_within
 
 ALLOWED_ANNOTATION = "meshkit.dev/allow-namespaces"
 CLUSTERS_ANNOTATION = "meshkit.dev/clusters"

@@ -12,7 +12,7 @@ from meshkit.services.exports.pod.documents import Entry, Port
 from meshkit.services.exports.pod.merge import MergedService, match_ports
 from meshkit.services.expose.planning import objects
 from meshkit.services.expose.planning.sites import create_digest
-from meshkit.services.expose.pod.names import IMPORT_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
 
 OWN = {IMPORT_LABEL: "true"}
 DIGEST = "meshkit.dev/digest"

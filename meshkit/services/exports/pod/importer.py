@@ -14,7 +14,7 @@ from meshkit.services.exports.pod.inventory import WATCHES, Inventory, get_full_
 from meshkit.services.exports.pod.merge import MergedService
 from meshkit.services.exports.pod.writes import Writer
 from meshkit.services.expose.planning.objects import is_own_service
-from meshkit.services.expose.pod.names import IMPORT_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
 
 FOREIGN = "meshkit did not create the ServiceImport with this name; remove it, and any other controller of this API"
 REPLACED = "Service {} was replaced or changed; delete it, so that the controller can re-create it"

@@ -10,7 +10,7 @@ from meshkit.base.kubernetes import Manifest
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.services.exports.pod.documents import PEERS
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
-from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SERVICE_LABEL
 
 PROPERTIES = ("sessionAffinity", "sessionAffinityConfig", "internalTrafficPolicy", "trafficDistribution")
 """The fields of a Service that its ServiceImport repeats."""

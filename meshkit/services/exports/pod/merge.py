@@ -22,7 +22,7 @@ from meshkit.services.exports.pod.entries import (
 from meshkit.services.exports.pod.inventory import PROPERTIES
 from meshkit.services.exports.pod.memo import Memo
 from meshkit.services.expose.planning.services import detect_protocol
-from meshkit.services.expose.pod.names import EXPORT_SEPARATOR
+from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR
 
 
 @dataclass(frozen=True)

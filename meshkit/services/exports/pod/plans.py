@@ -23,8 +23,8 @@ from meshkit.services.exports.pod.memo import Memo
 from meshkit.services.exports.pod.merge import MergedService
 from meshkit.services.expose.planning import caller_rules
 from meshkit.services.expose.planning.sites import ControllerSettings
-from meshkit.services.expose.pod.names import EXPORT_SEPARATOR
-from meshkit.services.expose.pod.view import Import
+from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR
+from meshkit.services.expose.pod.proxy_view import Import
 
 NO_ROOM_TEXT = "the shared proxies' configuration is too full for the last change in {}"
 

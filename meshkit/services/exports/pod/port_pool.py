@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 
 from meshkit.services.expose.planning.caller_rules import list_ranges
-from meshkit.services.expose.pod.names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
 
 END_PORT = 32768
 """The first of Linux's ephemeral ports."""

@@ -24,7 +24,7 @@ from meshkit.services.exports.pod.memo import Memo
 from meshkit.services.exports.pod.writes import Writer
 from meshkit.services.expose.planning import configs, objects
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS, ControllerSettings
-from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY
 
 MAX_PROBLEMS = 50
 MAX_TEXT = 400

@@ -10,8 +10,8 @@ from typing import Any
 
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, split_all
 from meshkit.services.expose.planning.sites import Site
-from meshkit.services.expose.pod.names import MESH_PORT, PROXY
-from meshkit.services.expose.pod.view import Export, HeadlessService, Import, Json, Member, Peer
+from meshkit.services.expose.pod.proxy_names import MESH_PORT, PROXY
+from meshkit.services.expose.pod.proxy_view import Export, HeadlessService, Import, Json, Member, Peer
 
 PREFIX = "meshkit-ns-"
 

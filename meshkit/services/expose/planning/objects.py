@@ -12,7 +12,7 @@ from meshkit.base.model.exposure import PROXY_LABELS, Exposure
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.services.expose.planning import caller_rules
 from meshkit.services.expose.planning.sites import Site
-from meshkit.services.expose.pod.names import AGENT_PORT, CONFIG_KEY, MEMBER_LABEL, MESH_PORT, PROXY
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONFIG_KEY, MEMBER_LABEL, MESH_PORT, PROXY
 
 APP_PROTOCOLS = {"http2": "kubernetes.io/h2c"}
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from meshkit.services.expose.pod import envoy, routing
+from meshkit.services.expose.pod import envoy_control, peer_routing
+from meshkit.services.expose.pod.agent_state import Applied, SharedState, Snapshot
 from meshkit.services.expose.pod.detours import DetourPlanner
 from meshkit.services.expose.pod.envoy_affinity import HASHABLE_STRING
-from meshkit.services.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport
-from meshkit.services.expose.pod.state import Applied, SharedState, Snapshot
-from meshkit.services.expose.pod.view import Detour, has_affinity
+from meshkit.services.expose.pod.peer_routing import SPARE_POLL_S, USED_POLL_S, PeerReport
+from meshkit.services.expose.pod.proxy_view import Detour, has_affinity
 
 
 class Configurator:
@@ -19,7 +19,7 @@ class Configurator:
     def __init__(self, state: SharedState, start_watcher: Callable[[str, PeerReport], None]) -> None:
         self._state = state
         self._start_watcher = start_watcher
-        self._files = envoy.Files()
+        self._files = envoy_control.Files()
         self._has_unused_chains = False
         self._planners: dict[str, DetourPlanner] = {}
 
@@ -48,9 +48,9 @@ class Configurator:
         # The pods of other Services must not cause new files.
         view = replace(snapshot.view, slices=snapshot.view.list_used_slices(), detours=self._plan_detours(snapshot))
         if any(map(has_affinity, view.exports)):
-            view = replace(view, can_hash_strings=envoy.has_extension(HASHABLE_STRING))
+            view = replace(view, can_hash_strings=envoy_control.has_extension(HASHABLE_STRING))
         routings = {
-            port["key"]: routing.decide(view, port, snapshot.get_reports(port), snapshot.applied.get_routing(port))
+            port["key"]: peer_routing.decide(view, port, snapshot.get_reports(port), snapshot.applied.get_routing(port))
             for port in view.imports
         }
         return Applied(view, routings)

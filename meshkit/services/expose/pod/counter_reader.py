@@ -6,14 +6,16 @@ import time
 from collections import Counter
 
 from meshkit.base.pod.errors import RequestError
-from meshkit.services.expose.pod import envoy, handshakes, outcomes, refusals, self_tests
-from meshkit.services.expose.pod.names import READY, UNREACHABLE
-from meshkit.services.expose.pod.recorder import Recorder
-from meshkit.services.expose.pod.state import SharedState, Snapshot
-from meshkit.services.expose.pod.status_report import describe_import
-from meshkit.services.expose.pod.view import Import
+from meshkit.services.expose.pod import detours, envoy_control, recent_outcomes, self_tests, traffic_counters
+from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
+from meshkit.services.expose.pod.health_pages import describe_import
+from meshkit.services.expose.pod.proxy_names import READY, UNREACHABLE
+from meshkit.services.expose.pod.proxy_view import Import
+from meshkit.services.expose.pod.request_recorder import Recorder
 
-PATTERN = f"{refusals.PATTERN}|{outcomes.PATTERN}|{self_tests.PATTERN}|{handshakes.PATTERN}"
+PATTERN = (
+    f"{traffic_counters.REFUSAL_PATTERN}|{recent_outcomes.PATTERN}|{self_tests.PATTERN}|{detours.HANDSHAKE_PATTERN}"
+)
 
 
 class CounterReader:
@@ -22,14 +24,14 @@ class CounterReader:
     def __init__(self, state: SharedState, recorder: Recorder) -> None:
         self._recorder = recorder
         self._state = state
-        self._refusals = refusals.Refusals()
-        self._outcomes = outcomes.OutcomeTracker(time.monotonic())
-        self._handshakes = handshakes.HandshakeTracker()
+        self._refusals = traffic_counters.Refusals()
+        self._outcomes = recent_outcomes.OutcomeTracker(time.monotonic())
+        self._handshakes = detours.HandshakeTracker()
 
     def __call__(self) -> None:
         """Read the counters once."""
         try:
-            found = envoy.read_stats(PATTERN, "Counters")
+            found = envoy_control.read_stats(PATTERN, "Counters")
         except RequestError:  # the status page reports an Envoy that doesn't respond
             return
         snapshot = self._state.get()
@@ -47,7 +49,7 @@ class CounterReader:
         self._state.update_view(unreliable_peers=unreliable)
 
 
-def _count_abandoned(snapshot: Snapshot, results: outcomes.Results) -> Counter[tuple[str, str]]:
+def _count_abandoned(snapshot: Snapshot, results: recent_outcomes.Results) -> Counter[tuple[str, str]]:
     """Return the new totals. A request whose datacenter is unknown counts for the first chosen one."""
     totals = Counter({name: count for name, count in snapshot.abandoned.items() if name[0] in snapshot.view.keys})
     for key, counts in results.items():

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from ipaddress import IPv4Address
 
 from meshkit.services.expose.pod.envoy_parts import ALPN_STATE, TYPES, create_extension, create_state
-from meshkit.services.expose.pod.view import Json, View
+from meshkit.services.expose.pod.proxy_view import Json, View
 
 CHARACTERS = string.digits + string.ascii_letters
 SET_STATE = "filters.network.set_filter_state.v3.Config"

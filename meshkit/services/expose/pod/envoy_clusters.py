@@ -10,20 +10,22 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from meshkit.services.expose.pod import envoy_tracing
-from meshkit.services.expose.pod.envoy_applications import create_application_cluster
-from meshkit.services.expose.pod.envoy_cluster_parts import (
+from meshkit.services.expose.pod.envoy_http import PINGS, create_http2, create_upstream_options, get_http2
+from meshkit.services.expose.pod.envoy_parts import (
     NO_LIMITS,
     SOCKET_OPTIONS,
+    TLS,
     USUAL_ATTEMPTS,
     Attempts,
     create_cluster,
+    create_extension,
+    create_tls,
+    list_alpn,
 )
-from meshkit.services.expose.pod.envoy_http import PINGS, create_http2, create_upstream_options, get_http2
-from meshkit.services.expose.pod.envoy_parts import TLS, create_extension, create_tls, list_alpn
-from meshkit.services.expose.pod.envoy_serving import find_inner_listeners
-from meshkit.services.expose.pod.names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, TUNNEL_PORT, WIRE
-from meshkit.services.expose.pod.routing import Routings
-from meshkit.services.expose.pod.view import Address, Detour, Import, Json, View
+from meshkit.services.expose.pod.envoy_serving import create_application_cluster, find_inner_listeners
+from meshkit.services.expose.pod.peer_routing import Routings
+from meshkit.services.expose.pod.proxy_names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, TUNNEL_PORT, WIRE
+from meshkit.services.expose.pod.proxy_view import Address, Detour, Import, Json, View
 
 RENEWAL_S = 15
 RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}

@@ -8,18 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from meshkit.services.expose.pod import (
-    endings,
-    envoy_access_log,
-    envoy_affinity,
-    envoy_http,
-    envoy_record,
-    envoy_serving,
-)
-from meshkit.services.expose.pod.chains import CLOSED, create_chain
-from meshkit.services.expose.pod.envoy_cluster_parts import USUAL_ATTEMPTS
+from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_logs, envoy_serving
 from meshkit.services.expose.pod.envoy_clusters import get_calling_attempts, has_wire
-from meshkit.services.expose.pod.envoy_matchers import Choice, choose_always, choose_by_weight
 from meshkit.services.expose.pod.envoy_parts import (
     BUFFER,
     KEEPALIVE_IDLE_S,
@@ -28,13 +18,22 @@ from meshkit.services.expose.pod.envoy_parts import (
     RECEIVE_BUFFER,
     TYPES,
     UNSENT_LIMIT,
+    USUAL_ATTEMPTS,
     create_address,
     create_extension,
     create_header,
     list_alpn,
 )
-from meshkit.services.expose.pod.envoy_tcp import create_tcp_proxy
-from meshkit.services.expose.pod.names import (
+from meshkit.services.expose.pod.filter_chains import (
+    CLOSED,
+    Choice,
+    choose_always,
+    choose_by_weight,
+    create_chain,
+    create_tcp_proxy,
+)
+from meshkit.services.expose.pod.peer_routing import Routing, Routings
+from meshkit.services.expose.pod.proxy_names import (
     ALIVE_PORT,
     LOCAL_PORT,
     MESH_PORT,
@@ -43,8 +42,7 @@ from meshkit.services.expose.pod.names import (
     TUNNEL_PORT,
     WIRE,
 )
-from meshkit.services.expose.pod.routing import Routing, Routings
-from meshkit.services.expose.pod.view import Import, Json, View, has_affinity
+from meshkit.services.expose.pod.proxy_view import Import, Json, View, has_affinity
 
 LISTENER = f"{TYPES}config.listener.v3.Listener"
 ANY = "0.0.0.0"  # noqa: S104 - a NetworkPolicy limits who can connect
@@ -75,7 +73,7 @@ def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
         routing = routings[each["key"]]
         yield from _create_wires(view, each, routing)
         choice = _create_entrance(view, each, routing)
-        logs = [envoy_record.create_text_log(endings.LISTENER_FORMAT)]
+        logs = [envoy_logs.create_text_log(envoy_lines.LISTENER_FORMAT)]
         yield _create_listener(f"import.{each['listen']}", choice, create_address(ANY, each["listen"]), access_log=logs)
 
 
@@ -121,7 +119,7 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> Choice:
     key = port["key"]
     if port["protocol"] != "tcp":
         return choose_always(create_chain(key, [envoy_http.create_entrance(view, port)]))
-    logs = envoy_access_log.create_for_tcp(view, port)
+    logs = envoy_logs.create_tcp_access_logs(view, port)
     if routing.is_tunneled:
         tunnel = {"hostname": f"{port['name']}:{port['port']}", "headers_to_add": [create_header(SERVICE_HEADER, key)]}
         proxy = create_tcp_proxy("", logs, USUAL_ATTEMPTS.number, cluster="tunnel", tunneling_config=tunnel)
@@ -137,8 +135,8 @@ def _create_tcp_chain(view: View, port: Import, datacenter: str) -> Json:
     path = f"{port['key']}.{datacenter}"
     filters = [envoy_affinity.create_sender(list_alpn(port, view.config["identity"]))] if has_affinity(port) else []
     proxy = create_tcp_proxy(
-        endings.CALLING_FORMAT,
-        envoy_access_log.create_for_tcp(view, port),
+        envoy_lines.CALLING_FORMAT,
+        envoy_logs.create_tcp_access_logs(view, port),
         cluster=f"to.{path}",
         max_connect_attempts=get_calling_attempts(view, [port["peers"][datacenter]]).number,
     )

@@ -1,13 +1,18 @@
-"""Create the parts that several of Envoy's resources share."""
+"""Create the parts that several of Envoy's resources share: extensions, TLS, ALPN names and plain clusters.
+
+Resources are the JSON form of Envoy's v3 API. The buffers are small, because each paused reader fills them. A plain
+cluster has no limits, so that only the limits of the user's settings refuse work.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
-from meshkit.services.expose.pod.view import Import, Json, get_member_group
+from meshkit.services.expose.pod.proxy_view import Address, Import, Json, get_member_group
 
 TYPES = "type.googleapis.com/envoy."
 TLS = "transport_sockets.tls.v3"
@@ -100,3 +105,48 @@ def list_alpn(port: Import, caller: str) -> list[str]:
     """Return the ALPN names that a calling proxy offers for a TCP port."""
     names = [get_alpn(port["key"], caller), ANY_TCP_PORT]
     return [get_alpn(group), *names] if (group := get_member_group(port)) else names
+
+
+NO_LIMITS = dict.fromkeys(("max_connections", "max_pending_requests", "max_requests", "max_retries"), UNLIMITED)
+KEEPALIVE = {
+    "tcp_keepalive": {
+        "keepalive_time": KEEPALIVE_IDLE_S,
+        "keepalive_interval": KEEPALIVE_INTERVAL_S,
+        "keepalive_probes": KEEPALIVE_PROBES,
+    }
+}
+"""Notices a gateway or an application whose node is lost, and keeps idle connections in the nodes' NAT tables."""
+
+SOCKET_OPTIONS = {
+    "upstream_connection_options": KEEPALIVE,
+    "upstream_bind_config": {"socket_options": [UNSENT_LIMIT, RECEIVE_BUFFER]},
+}
+
+
+@dataclass(frozen=True)
+class Attempts:
+    """How often a proxy tries to connect, and the longest pause between two attempts of an HTTP request."""
+
+    number: int
+    pause_s: float = 0.025
+
+
+USUAL_ATTEMPTS = Attempts(2)
+
+
+def create_cluster(name: str, endpoints: Iterable[Address]) -> Json:
+    """Return a cluster without limits."""
+    return {
+        "@type": f"{TYPES}config.cluster.v3.Cluster",
+        "name": name,
+        "connect_timeout": "5s",
+        "circuit_breakers": {"thresholds": [NO_LIMITS]},
+        "load_assignment": {"cluster_name": name, "endpoints": [create_hosts(endpoints)]},
+        **SOCKET_OPTIONS,
+        **BUFFER,
+    }
+
+
+def create_hosts(endpoints: Iterable[Address]) -> Json:
+    """Return a group of a cluster's endpoints."""
+    return {"lb_endpoints": [{"endpoint": {"address": create_address(*each)}} for each in endpoints]}

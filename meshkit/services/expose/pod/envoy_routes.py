@@ -9,14 +9,14 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_access_log, envoy_record
+from meshkit.services.expose.pod import envoy_logs
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HASH_POLICY, USE_HTTP_RECEIVER
-from meshkit.services.expose.pod.envoy_applications import get_serving_attempts
-from meshkit.services.expose.pod.envoy_cluster_parts import USUAL_ATTEMPTS, Attempts
 from meshkit.services.expose.pod.envoy_clusters import RESPONSIVE_ATTEMPTS, SHORT_ATTEMPTS, get_calling_attempts
 from meshkit.services.expose.pod.envoy_http import CLIENT_HEADER, CLOSE, KEPT, NO_RETRY_HEADER, PREFIX
-from meshkit.services.expose.pod.envoy_parts import TYPES, create_header, typed
-from meshkit.services.expose.pod.names import (
+from meshkit.services.expose.pod.envoy_parts import TYPES, USUAL_ATTEMPTS, Attempts, create_header, typed
+from meshkit.services.expose.pod.envoy_serving import get_serving_attempts
+from meshkit.services.expose.pod.peer_routing import Routing, Routings
+from meshkit.services.expose.pod.proxy_names import (
     DIRECT_HEADER,
     FAILURE,
     LOSS_HEADER,
@@ -25,8 +25,7 @@ from meshkit.services.expose.pod.names import (
     STATUS,
     UNTESTED,
 )
-from meshkit.services.expose.pod.routing import Routing, Routings
-from meshkit.services.expose.pod.view import Export, Import, Json, View, has_affinity
+from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View, has_affinity
 
 ATTEMPT_HEADER = f"{PREFIX}-attempt-count"
 FAIL_HEADER = f"{PREFIX}-immediate-health-check-fail"
@@ -67,7 +66,7 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
         key = port["key"]
         attempts = _get_request_attempts(view, routings[key], port["peers"].values())
         forward = partial(_forward, f"to.{key}", old=routings[key].old, attempts=attempts)
-        mark = envoy_access_log.mark(view, port)
+        mark = envoy_logs.mark_route(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
             routes.append({"match": match, **forward({name: 1}), **mark})
@@ -148,7 +147,7 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
         ]
     else:
         routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
-    common = {"name": key, "typed_per_filter_config": guards} | envoy_access_log.mark(view, export)
+    common = {"name": key, "typed_per_filter_config": guards} | envoy_logs.mark_route(view, export)
     return [each | common for each in routes]
 
 
@@ -165,8 +164,8 @@ def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Js
         )
         return [{"match": _match_connect(key), **action}]
     headers = [CLIENT] if has_affinity(port) else []
-    if envoy_record.is_enabled(view) and not routing.old:  # a proxy of commit 011abee6 would pass the ID on
-        headers.append(envoy_record.create_id(view, port))
+    if envoy_logs.has_record(view) and not routing.old:  # a proxy of commit 011abee6 would pass the ID on
+        headers.append(envoy_logs.create_id(view, port))
     client = {"request_headers_to_add": headers}
     forward = _forward(f"to.{key}", routing.weights, routing.old, attempts) | client
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]

@@ -1,4 +1,8 @@
-"""Create the filter chains for the connections of other proxies.
+"""Create the serving side of Envoy: the chains for other proxies' connections, and the clusters of applications.
+
+All connections arrive at one port. Their ALPN names select the chain of a TCP port and its caller, whose handshake
+checks the caller's certificate. All other connections carry HTTP, and routes check their callers. The cluster
+``app.NAME.PORT`` then chooses a pod. It skips pods that accept no connections, and those that the agent avoids.
 
 The pods of a headless ServiceExport come and go with each rollout. So each such Service has its own listener on
 loopback, and the listener of all Services only passes the encrypted bytes on. A listener within Envoy can lose the end
@@ -12,14 +16,112 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 
-from meshkit.services.expose.pod import endings, envoy_access_log, envoy_affinity, envoy_http
-from meshkit.services.expose.pod.chains import CLOSED, create_chain
-from meshkit.services.expose.pod.envoy_applications import get_serving_attempts
-from meshkit.services.expose.pod.envoy_matchers import Choice, choose_by_alpn
-from meshkit.services.expose.pod.envoy_parts import ANY_TCP_PORT, TLS, create_extension, create_tls, get_alpn
-from meshkit.services.expose.pod.envoy_tcp import create_tcp_proxy
-from meshkit.services.expose.pod.names import EXPORT_SEPARATOR, LOCAL_PORT
-from meshkit.services.expose.pod.view import Address, Export, Json, View, get_member_group, has_affinity
+from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_logs
+from meshkit.services.expose.pod.envoy_http import create_upstream_options, get_http2
+from meshkit.services.expose.pod.envoy_parts import (
+    ANY_TCP_PORT,
+    TLS,
+    USUAL_ATTEMPTS,
+    Attempts,
+    create_cluster,
+    create_extension,
+    create_hosts,
+    create_tls,
+    get_alpn,
+)
+from meshkit.services.expose.pod.filter_chains import CLOSED, Choice, choose_by_alpn, create_chain, create_tcp_proxy
+from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR, LOCAL_PORT
+from meshkit.services.expose.pod.proxy_view import (
+    Address,
+    Avoidance,
+    Export,
+    Json,
+    View,
+    get_member_group,
+    has_affinity,
+)
+
+POD_ATTEMPTS = Attempts(8)
+"""The number doesn't depend on the pods, because it is part of the listener of all Services."""
+
+PATIENT: Json = {"connect_timeout": "1.25s"}
+"""Each attempt outlasts Linux's first repetition of a SYN, and all of them take as long as those for a host."""
+
+AVOID_LOST_PODS: Json = {
+    "connect_timeout": "0.75s",
+    "outlier_detection": {
+        "split_external_local_origin_errors": True,
+        "consecutive_local_origin_failure": 2,
+        "enforcing_consecutive_5xx": 0,
+        "enforcing_success_rate": 0,
+        "enforcing_local_origin_success_rate": 0,
+        "interval": "1s",
+        "base_ejection_time": "10s",
+        "max_ejection_time": "30s",
+        "max_ejection_percent": 100,
+    },
+    "common_lb_config": {"healthy_panic_threshold": {"value": 1}},  # use all pods if none is left
+}
+"""Settings that try another pod soon, and skip a pod after two failed connections. No response counts as a failure."""
+
+COMPARE_PODS: Json = {"lb_policy": "RANDOM", "track_cluster_stats": {"per_endpoint_stats": True}}
+"""Like kube-proxy, choose at random. In turns, one pod could get all long polls of a client, or all bad requests."""
+
+TRIAL_PERCENT = 3
+"""The share of the requests that all pods on trial get together."""
+
+
+def get_serving_attempts(export: Export) -> Attempts:
+    """Return how often a proxy tries to connect to an application."""
+    return USUAL_ATTEMPTS if export["host"] else POD_ATTEMPTS
+
+
+def can_compare_pods(view: View, export: Export) -> bool:
+    """Return whether answers can reveal a bad pod. With affinity, each pod gets the requests of other clients."""
+    if export["protocol"] == "tcp" or export["host"] or has_affinity(export) or export.get("keeps_failing_pods"):
+        return False
+    return len(view.find_endpoints(export)) > 1
+
+
+def create_application_cluster(view: View, export: Export) -> Json:
+    """Return the cluster ``app.NAME.PORT``."""
+    name = f"app.{export['key']}"
+    if export["host"]:
+        cluster = create_cluster(name, [(export["host"], export["port"])])
+        del cluster["upstream_bind_config"]  # a distant host needs large buffers
+        cluster |= {"type": "STRICT_DNS", "dns_lookup_family": "V4_PREFERRED"}
+    else:
+        cluster = _create_pod_cluster(view, export, name)
+    if export["protocol"] == "tcp":
+        return cluster
+    # Close idle connections before the application does, which would fail a request that starts at the same time.
+    return cluster | create_upstream_options(get_http2(view, export), {"idle_timeout": "1s"})
+
+
+def _create_pod_cluster(view: View, export: Export, name: str) -> Json:
+    # Like kube-proxy, use terminating pods while no pod is ready.
+    pods = view.find_endpoints(export) or view.find_endpoints(export, "serving")
+    skips_pods = view.has_several_nodes(export) if export.get("keeps_failing_pods") else len(pods) > 1
+    cluster = create_cluster(name, pods) | (AVOID_LOST_PODS if skips_pods else PATIENT)
+    if has_affinity(export):
+        cluster |= envoy_affinity.create_ring(len(pods))
+    if can_compare_pods(view, export):
+        cluster |= COMPARE_PODS
+        cluster["load_assignment"] |= _choose_pods(pods, view.avoided_pods.get(export["key"], {}))
+    return cluster
+
+
+def _choose_pods(pods: Sequence[Address], avoided: Mapping[Address, Avoidance]) -> Json:
+    """Return endpoints without the avoided pods. A factor below 100 lets requests spill over to those on trial."""
+    working = [pod for pod in pods if pod not in avoided]
+    on_trial = [pod for pod in pods if pod in avoided and avoided[pod].is_on_trial]
+    if not working or not on_trial:
+        return {"endpoints": [create_hosts(working or pods)]}
+    return {
+        "endpoints": [create_hosts(working), create_hosts(on_trial) | {"priority": 1}],
+        "policy": {"overprovisioning_factor": 100 - TRIAL_PERCENT},
+    }
+
 
 MESH = "mesh"
 LOCAL = "local"
@@ -113,8 +215,8 @@ def _create_tcp_chains(view: View, outer: str, export: Export) -> Iterator[tuple
 def _create_tcp_filters(view: View, export: Export, datacenter: str) -> list[Json]:
     key = export["key"]
     proxy = create_tcp_proxy(
-        endings.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
-        envoy_access_log.create_for_tcp(view, export, caller=datacenter),
+        envoy_lines.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
+        envoy_logs.create_tcp_access_logs(view, export, caller=datacenter),
         cluster=f"app.{key}",
         max_connect_attempts=get_serving_attempts(export).number,
         **(envoy_affinity.HASH_POLICY if has_affinity(export) else {}),

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from meshkit.services.expose.pod.envoy_cluster_parts import create_cluster
-from meshkit.services.expose.pod.envoy_parts import TYPES, create_extension, create_header, typed
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.pod.view import Json, View
+from meshkit.services.expose.pod.envoy_parts import TYPES, create_cluster, create_extension, create_header, typed
+from meshkit.services.expose.pod.proxy_names import PROXY
+from meshkit.services.expose.pod.proxy_view import Json, View
 
 COLLECTOR = "otlp_collector"
 PARENT = "traceparent"

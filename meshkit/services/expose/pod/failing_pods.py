@@ -1,24 +1,98 @@
 """Avoid the pods that hang or fail while their siblings work, and try them again later.
 
+Envoy counts how each pod of a served HTTP port has answered. A pod rests if its successes are clearly fewer than its
+siblings', and chance can't explain that. After the rest, it gets a small share of the requests as a trial.
+
 Only the comparison counts, so an application that fails or waits everywhere keeps all its pods. Avoiding a pod neither
 ends nor repeats a request. Envoy's own detection would need timeouts for hangs, and would also eject equal pods.
 """
 
 from __future__ import annotations
 
+import math
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from meshkit.base.pod.errors import RequestError
-from meshkit.services.expose.pod import envoy, pod_counts
-from meshkit.services.expose.pod.envoy_applications import can_compare_pods
-from meshkit.services.expose.pod.pod_counts import Counts, add_up, is_clearly_worse, is_worse
-from meshkit.services.expose.pod.state import SharedState
-from meshkit.services.expose.pod.status import Outcomes
-from meshkit.services.expose.pod.view import Address, Avoidance
+from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.envoy_serving import can_compare_pods
+from meshkit.services.expose.pod.proxy_view import Address, Avoidance
+from meshkit.services.expose.pod.status_page import Outcomes
+
+PATTERN = r"^cluster\.app\..*\.endpoint\..*\.rq_(total|success|error|active)$"
+
+WORSE = 0.8
+"""A pod is worse than its siblings if its share of successes is at most this multiple of theirs."""
+
+CHANCE = 1e-5
+"""The probability below which a difference is no chance. One broken pod of three reaches it after about 21 requests."""
+
+
+class Counts(NamedTuple):
+    """A pod's requests. An answer counts with its headers, and ``active`` includes the open streams."""
+
+    started: int = 0
+    succeeded: int = 0
+    failed: int = 0
+    active: int = 0
+
+    def subtract(self, earlier: Counts) -> Counts:
+        """Return the increases since an earlier reading."""
+        return Counts(*(now - then for now, then in zip(self, earlier, strict=True)))
+
+    def continues(self, earlier: Counts) -> bool:
+        """Return whether Envoy has kept counting. It starts again whenever the port's cluster changes."""
+        return self.started >= earlier.started and self.succeeded >= earlier.succeeded and self.failed >= earlier.failed
+
+    def summarize(self, *, may_be_stuck: bool = False) -> Outcomes:
+        """Return the outcomes of increases. Open requests may be long polls, so usually only abandoned ones count."""
+        answered = self.succeeded + self.failed
+        waiting = 0 if may_be_stuck and not answered else max(self.active, 0)
+        unanswered = max(self.started - answered - waiting, 0)
+        return Outcomes(requests=answered + unanswered, failed=self.failed + unanswered, unanswered=unanswered)
+
+
+def _find_counts(stats: Mapping[str, int], key: str, pod: Address) -> Counts:
+    """Return a pod's counts among Envoy's statistics."""
+    prefix = f"cluster.app.{key}.endpoint.{pod[0]}_{pod[1]}.rq_"
+    return Counts(*(stats.get(prefix + name, 0) for name in ("total", "success", "error", "active")))
+
+
+def _add_up(outcomes: Iterable[Outcomes]) -> Outcomes:
+    """Return the sum of several pods' outcomes."""
+    total = Outcomes(requests=0, failed=0, unanswered=0)
+    for each in outcomes:
+        total["requests"] += each["requests"]
+        total["failed"] += each["failed"]
+        total["unanswered"] += each["unanswered"]
+    return total
+
+
+def _is_worse(pod: Outcomes, siblings: Outcomes) -> bool:
+    """Return whether a pod's requests succeed less often than those of its siblings."""
+    if not pod["failed"] or siblings["failed"] == siblings["requests"]:
+        return False
+    return 1 - pod["failed"] / pod["requests"] <= WORSE * (1 - siblings["failed"] / siblings["requests"])
+
+
+def _is_clearly_worse(pod: Outcomes, siblings: Outcomes) -> bool:
+    """Return whether a pod is worse, and equal pods would hardly split the failures so (hypergeometric law)."""
+    if not _is_worse(pod, siblings):
+        return False
+    log_chance = _log_ways(pod) + _log_ways(siblings) - _log_ways(_add_up((pod, siblings)))
+    return log_chance < math.log(CHANCE)
+
+
+def _log_ways(outcomes: Outcomes) -> float:
+    """Return the logarithm of the number of ways to choose the failed requests."""
+    requests = outcomes["requests"]
+    failed = outcomes["failed"]
+    return math.lgamma(requests + 1) - math.lgamma(failed + 1) - math.lgamma(requests - failed + 1)
+
 
 PERIODS = 30
 """The number of compared periods. Those without requests don't count, so rare requests add up too."""
@@ -92,30 +166,30 @@ class PodComparison:
             return
         still_fails: dict[Address, bool] = {}
         for by_pod in self._list_spans(now):
-            total = add_up(by_pod.values())
+            total = _add_up(by_pod.values())
             for pod, own in by_pod.items():
                 siblings = Outcomes(
                     requests=total["requests"] - own["requests"], failed=total["failed"] - own["failed"], unanswered=0
                 )
                 if own["requests"]:  # its newest requests decide, so that a fault that has ended doesn't count
                     still_fails.setdefault(pod, own["failed"] > 0)
-                if still_fails.get(pod) and is_clearly_worse(own, siblings):
+                if still_fails.get(pod) and _is_clearly_worse(own, siblings):
                     yield pod, own
 
     def _review(self, pod: Address, now: float) -> None:
         """End a rest if the siblings are no better than the pod was. Then evaluate its trial."""
         rest = self._rests[pod]
-        totals = (add_up(by_pod.values()) for by_pod in self._list_spans(now))
+        totals = (_add_up(by_pod.values()) for by_pod in self._list_spans(now))
         siblings = next((each for each in totals if each["requests"] >= MIN_SIBLING_REQUESTS), None)
         trial_s = now - rest.ends_at
-        if trial_s > MAX_TRIAL_S or (siblings and not is_worse(rest.outcomes, siblings)):
+        if trial_s > MAX_TRIAL_S or (siblings and not _is_worse(rest.outcomes, siblings)):
             del self._rests[pod]
         elif siblings and trial_s > 0:
             trial = self._latest[pod].summarize(may_be_stuck=trial_s >= STUCK_S)
-            if is_worse(trial, siblings) and trial["failed"] >= TRIAL_FAILURES:
+            if _is_worse(trial, siblings) and trial["failed"] >= TRIAL_FAILURES:
                 rest.duration_s = min(2 * rest.duration_s, MAX_REST_S)
                 rest.ends_at = now + rest.duration_s
-            elif not is_worse(trial, siblings) and trial["requests"] >= TRIAL_REQUESTS:
+            elif not _is_worse(trial, siblings) and trial["requests"] >= TRIAL_REQUESTS:
                 del self._rests[pod]
 
     def _list_spans(self, now: float) -> Iterator[dict[Address, Outcomes]]:
@@ -142,13 +216,13 @@ class PodComparer:
         view = self._state.get().applied.view
         pods = {each["key"]: view.find_endpoints(each) for each in view.exports if can_compare_pods(view, each)}
         try:
-            stats = envoy.read_stats(pod_counts.PATTERN, "All") if pods else {}
+            stats = envoy_control.read_stats(PATTERN, "All") if pods else {}
         except RequestError:  # the status page reports an Envoy that doesn't respond
             return
         self._ports = {key: self._ports.get(key) or PodComparison() for key in pods}
         avoided = {}
         for key, comparison in self._ports.items():
-            reading = {pod: pod_counts.find_counts(stats, key, pod) for pod in pods[key]}
+            reading = {pod: _find_counts(stats, key, pod) for pod in pods[key]}
             if found := comparison.add(reading, time.monotonic()):
                 avoided[key] = found
         self._state.update_view(avoided_pods=avoided)

@@ -1,7 +1,10 @@
-"""Test the names that callers use, and the connections to applications, also while there is no traffic.
+"""Test the names that callers use, the applications and the external hosts, also while there is no traffic.
 
 No test sends a request. Servers on TCP ports may log or count connections, so they get one only after Envoy's failed,
-and one before callers move to them from another datacenter.
+and one before callers move to them from another datacenter. For the same reason, only the external hosts that have an
+alternative are checked. A test leaves a server that speaks first as its protocol expects.
+
+The results reach the callers' proxies with their polls, which then prefer other datacenters.
 """
 
 from __future__ import annotations
@@ -15,10 +18,11 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from meshkit.services.expose.pod import hosts
-from meshkit.services.expose.pod.names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY
-from meshkit.services.expose.pod.state import SharedState
-from meshkit.services.expose.pod.view import Address, Export, Import, View
+from meshkit.base.protocols import blocking, catalog
+from meshkit.base.protocols.steps import Hello
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY
+from meshkit.services.expose.pod.proxy_view import Address, Export, Import, View
 
 PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
 
@@ -181,7 +185,7 @@ def _connect(address: Address, *, may_greet: bool) -> str:
 
 def _leave(connection: socket.socket) -> None:
     with connection, suppress(OSError, EOFError):
-        hosts.answer_greeting(connection, hosts.PATIENT_S)
+        answer_greeting(connection, PATIENT_S)
 
 
 def _run_at_once(tests: Mapping[str, Test]) -> dict[str, str]:
@@ -196,3 +200,68 @@ def _run_at_once(tests: Mapping[str, Test]) -> dict[str, str]:
     for thread in threads:
         thread.join()
     return results
+
+
+HOST_TIMEOUT_S = 5.0
+LISTEN_S = 0.25
+CAREFUL_S = 10.0
+"""The pause between checks of a server that may count connections."""
+
+PATIENT_CHECKS = 20
+"""Each of this many checks waits longer for a greeting. MySQL may greet late, and blocks after 100 that don't wait."""
+
+PATIENT_S = 3.0
+
+
+class HostChecker:
+    """Connects to hosts, and leaves as their protocols expect."""
+
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
+        self._counts: dict[str, int] = {}
+        self._greeters: dict[str, float] = {}
+        """The time of the next check of each server that has greeted."""
+
+    def __call__(self) -> None:
+        """Check each host that is due."""
+        view = self._state.get().view
+        failed = set()
+        for each in view.exports:
+            key = each["key"]
+            if not (each["host"] and each["has_alternative"]):
+                continue
+            is_due = time.monotonic() >= self._greeters.get(key, 0)
+            works = self._works(each) if is_due else key not in view.failed_hosts
+            if not works:
+                failed.add(key)
+        self._state.update_view(failed_hosts=frozenset(failed))
+
+    def _works(self, export: Export) -> bool:
+        try:
+            connection = socket.create_connection((export["host"], export["port"]), HOST_TIMEOUT_S)
+        except OSError:
+            return False
+        with connection, suppress(OSError, EOFError):
+            if export["protocol"] == "tcp":
+                return answer_greeting(connection, self._get_patience_s(export), partial(self._spare, export["key"]))
+        return True
+
+    def _spare(self, key: str, protocol: str) -> None:
+        if protocol in catalog.RISKS:
+            self._greeters[key] = time.monotonic() + CAREFUL_S
+
+    def _get_patience_s(self, export: Export) -> float:
+        key = export["key"]
+        if key in self._greeters or export["port"] in catalog.GREETING_PORTS:
+            return CAREFUL_S
+        self._counts[key] = self._counts.get(key, 0) + 1
+        return PATIENT_S if self._counts[key] % PATIENT_CHECKS == 1 else LISTEN_S
+
+
+def answer_greeting(connection: socket.socket, wait_s: float, notice: Callable[[str], None] = lambda _: None) -> bool:
+    """Leave a server that speaks first, and pass its protocol to ``notice``. Return False if the server refuses."""
+    if not (greeting := blocking.listen(connection, wait_s)):
+        return True
+    notice(catalog.recognize(greeting))
+    _, answer = blocking.leave(connection, greeting, Hello(PROXY), HOST_TIMEOUT_S)
+    return not (answer and answer.outcome == "refused")

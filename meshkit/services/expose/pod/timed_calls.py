@@ -1,7 +1,15 @@
-"""Open one connection or send one request, and time its phases. The agent and the programs of traces share this."""
+"""Open one connection or send one request, and time its phases. The agent and the programs of traces share this.
+
+Each phase has a time limit, so that a call always has a result. That includes the lookup, because with a silent DNS
+server, getaddrinfo takes longer than commands wait for a pod.
+"""
 
 from __future__ import annotations
 
+import queue
+import socket
+import threading
+from collections.abc import Sequence
 from contextlib import suppress
 from http.client import HTTPException
 from time import monotonic
@@ -10,8 +18,39 @@ from typing import Any
 from meshkit.base.pod.transport import TimedResponse
 from meshkit.base.protocols import blocking, catalog
 from meshkit.base.protocols.steps import Hello
-from meshkit.services.expose.pod import lookups
-from meshkit.services.expose.pod.names import ERROR_HEADER
+from meshkit.services.expose.pod.proxy_names import ERROR_HEADER
+
+LOOKUP_S = 11.0
+"""Enough for two lost queries, which the resolver repeats after 5 s each."""
+
+
+def resolve(host: str) -> list[str]:
+    """Return a host's addresses. Raise OSError, or ValueError for an invalid name."""
+    results: queue.SimpleQueue[list[str] | Exception] = queue.SimpleQueue()
+
+    def ask() -> None:
+        try:
+            results.put([str(each[-1][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)])
+        except (OSError, ValueError) as error:
+            results.put(error)
+
+    threading.Thread(target=ask, name="lookup", daemon=True).start()
+    try:
+        result = results.get(timeout=LOOKUP_S)
+    except queue.Empty:
+        raise socket.gaierror(socket.EAI_AGAIN, f"name not resolved within {LOOKUP_S:g} s") from None
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def connect_to_any(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
+    """Connect to the first address that accepts the connection, or raise the last one's error."""
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return socket.create_connection((address, port), timeout_s)
+    return socket.create_connection((addresses[-1], port), timeout_s)
+
 
 REQUEST_S = 3.0
 CONNECT_S = 2.5
@@ -27,9 +66,9 @@ def connect(address: str, listen_s: float = CONNECT_S) -> dict[str, Any]:
     result: dict[str, Any] = {"status": 0, "error": ""}
     began = monotonic()
     try:
-        resolved = lookups.resolve(host)
+        resolved = resolve(host)
         result["lookup_s"] = monotonic() - began
-        connection = lookups.connect(resolved, int(port), CONNECT_S)
+        connection = connect_to_any(resolved, int(port), CONNECT_S)
     except (OSError, ValueError, OverflowError) as error:
         return result | {"error": getattr(error, "strerror", "") or str(error), "seconds": monotonic() - began}
     result["seconds"] = monotonic() - began
@@ -49,9 +88,9 @@ def send(request: bytes, address: str) -> dict[str, Any]:
     answer: dict[str, Any] = {"status": 0, "error": ""}
     began = monotonic()
     try:
-        resolved = lookups.resolve(host)
+        resolved = resolve(host)
         answer["lookup_s"] = monotonic() - began
-        with lookups.connect(resolved, int(port), REQUEST_S) as connection:
+        with connect_to_any(resolved, int(port), REQUEST_S) as connection:
             answer["connect_s"] = monotonic() - began - answer["lookup_s"]
             connection.sendall(request)
             with TimedResponse(connection, deadline=monotonic() + REQUEST_S) as response:

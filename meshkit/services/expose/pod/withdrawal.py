@@ -14,10 +14,10 @@ from typing import TypedDict
 
 from meshkit.base.pod import client
 from meshkit.base.pod.errors import RequestError
-from meshkit.services.expose.pod import envoy
-from meshkit.services.expose.pod.names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
-from meshkit.services.expose.pod.state import SharedState, Snapshot
-from meshkit.services.expose.pod.view import Address
+from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
+from meshkit.services.expose.pod.proxy_view import Address
 
 PAGE = "/reach"
 ENVOY = "envoy"
@@ -80,7 +80,7 @@ class Withdrawer:
         self._state.record(withdrawn=reason if is_withdrawn else "")
         if is_withdrawn != self._is_draining and not self._state.get().is_ending:
             with suppress(RequestError):  # clients with open connections must move too
-                envoy.request_admin("/healthcheck/fail" if is_withdrawn else "/healthcheck/ok", "POST")
+                envoy_control.request_admin("/healthcheck/fail" if is_withdrawn else "/healthcheck/ok", "POST")
                 self._is_draining = is_withdrawn
 
     def _compare(self, snapshot: Snapshot) -> str:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
-from meshkit.services.expose.pod.record_entries import Entry, Verdict
+from meshkit.services.expose.pod.record_format import Entry, Verdict
 from meshkit.services.expose.requests import model
 from meshkit.services.expose.requests.model import APPLICATION, BETWEEN, CALLER, FAILED, OK, Record, RecordedRequest
 from meshkit.services.expose.requests.pages import ProxyPage

@@ -7,15 +7,15 @@ from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from meshkit.base.errors import MeshkitError
-from meshkit.services.expose.pod import record_entries
+from meshkit.services.expose.pod import record_format
 
-Outcome: TypeAlias = record_entries.Outcome
+Outcome: TypeAlias = record_format.Outcome
 OK: Final = "ok"
 FAILED: Final = "failed"
 ABANDONED: Final = "abandoned"
 SLOW: Final = "slow"
 
-Stage: TypeAlias = record_entries.Stage
+Stage: TypeAlias = record_format.Stage
 CALLER: Final = "caller"
 CALLING_PROXY: Final = "calling proxy"
 BETWEEN: Final = "between"

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, get_args, get_type_hints
 
-from meshkit.services.expose.pod.record_entries import Entry
-from meshkit.services.expose.pod.record_lines import escape
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.envoy_lines import escape
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.record_format import Entry
 
 FIELD_TYPES = get_type_hints(Entry)
 

@@ -14,8 +14,9 @@ from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.base.model.shared_exposure import is_controller
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_names, proxy_status
-from meshkit.services.expose.pod.record_entries import PAGE, Side
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.record_format import PAGE, Side
 from meshkit.services.expose.requests import join, pages, pod_names
 from meshkit.services.expose.requests.model import OK, Record, RecordedRequest
 from meshkit.services.expose.requests.pages import ProxyPage

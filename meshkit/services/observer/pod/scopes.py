@@ -14,7 +14,7 @@ from typing import Any
 
 from meshkit.base.model.observer import NAME, NAMESPACE, ON_CALL, TEAM
 from meshkit.base.pod.kubernetes import ApiClient, Object
-from meshkit.services.expose.pod.names import EXPORT_SEPARATOR
+from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR
 
 REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"
 REVIEW_S = 30

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.diagnosis.trace.exposed.egress import find_blocking
-from meshkit.services.expose.proxy_names import POD_LABELS
+from meshkit.services.expose.pod.proxy_names import POD_LABELS
 
 
 @pytest.mark.parametrize(

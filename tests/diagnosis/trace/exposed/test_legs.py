@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.exposed import legs
 from meshkit.diagnosis.trace.exposed.collect.hop_tests import DOUBTFUL, USUAL
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
-from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, RESET, SILENT, UNANSWERED
+from meshkit.services.expose.pod.hop_series import REFUSED, RESENT, RESET, SILENT, UNANSWERED
 
 PATH = (Entry.SOURCE_GATEWAY, Entry.LINK, Entry.BALANCER, Entry.DESTINATION_GATEWAY, Entry.SERVING_PROXY)
 NETWORK = (Entry.LINK, Entry.BALANCER, Entry.RETURN)

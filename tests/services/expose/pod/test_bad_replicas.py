@@ -2,9 +2,9 @@
 
 import pytest
 
-from meshkit.services.expose.pod.handshakes import MAX_GAP_S, HandshakeTracker
-from meshkit.services.expose.pod.peers import PeerReport
-from meshkit.services.expose.pod.view import View
+from meshkit.services.expose.pod.detours import MAX_GAP_S, HandshakeTracker
+from meshkit.services.expose.pod.peer_routing import PeerReport
+from meshkit.services.expose.pod.proxy_view import View
 from meshkit.services.expose.pod.withdrawal import Reach, find_reason
 
 PROMPT = PeerReport(problem="", rtt_s=0.07, usual_rtt_s=0.08)

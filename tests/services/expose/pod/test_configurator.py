@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.services.expose.pod import envoy
+from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.configurator import Configurator
-from meshkit.services.expose.pod.names import FAILURE, READY, REFUSED, UNREACHABLE
-from meshkit.services.expose.pod.peers import PeerReport
-from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod.peer_routing import PeerReport
+from meshkit.services.expose.pod.proxy_names import FAILURE, READY, REFUSED, UNREACHABLE
 
 PEERS = {name: {"datacenter": name, "host": "gateway", "port": 8443} for name in ("eks", "gke")}
 PORT = {"key": "web.80", "name": "web", "port": 80, "protocol": "http", "listen": 21000}
@@ -69,14 +69,14 @@ def test_traffic_leaves_unreachable_peer(state, configurator):
 
 def test_failed_write_is_not_applied_and_is_repeated(state, configurator, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(envoy, "create_listeners", lambda *_: {}["bug"])
+        patch.setattr(envoy_control, "create_listeners", lambda *_: {}["bug"])
         with pytest.raises(KeyError):
             configurator.apply()
     assert ("clusters" in state.get().versions, state.get().applied.routings) == (True, {})
 
     configurator.apply()
 
-    assert state.get().versions.keys() >= envoy.VERSIONS.keys()
+    assert state.get().versions.keys() >= envoy_control.VERSIONS.keys()
 
 
 def test_late_poll_does_not_move_traffic_to_pods_that_refuse(state, configurator):

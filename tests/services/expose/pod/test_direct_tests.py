@@ -13,9 +13,9 @@ from fakes.exposed_evidence import SERVER, WORKING
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.errors import QueryError
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
-from meshkit.services.expose.pod import direct_tests, trial_requests
-from meshkit.services.expose.pod.names import PROXY, SERVICE_LABEL
-from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod import direct_tests
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.proxy_names import PROXY, SERVICE_LABEL
 
 KEY = WORKING.path.key
 HOST = "127.0.0.1"
@@ -124,7 +124,7 @@ def test_refusal_opens_no_connection(cluster, export, query, status):
 
 def test_request_to_import_names_no_other_host(cluster):
     with pytest.raises(QueryError):
-        trial_requests.send_request(cluster.side.config["imports"][0], "http://localhost/")
+        direct_tests.send_request(cluster.side.config["imports"][0], "http://localhost/")
 
 
 def test_page_beyond_limit_is_refused(cluster, monkeypatch):

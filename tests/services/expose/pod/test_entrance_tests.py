@@ -6,13 +6,13 @@ import threading
 import pytest
 
 from linux_only import needs_linux
-from meshkit.services.expose.pod import entrance_tests
-from meshkit.services.expose.pod.hop_results import DAMAGED, REFUSED
-from meshkit.services.expose.pod.names import PROXY, SERVICE_LABEL
-from meshkit.services.expose.pod.state import Applied, SharedState
+from meshkit.services.expose.pod import hop_tester
+from meshkit.services.expose.pod.agent_state import Applied, SharedState
+from meshkit.services.expose.pod.hop_series import DAMAGED, REFUSED
+from meshkit.services.expose.pod.proxy_names import PROXY, SERVICE_LABEL
 
 pytestmark = needs_linux("the kernel's data about sockets")
-COUNT = entrance_tests.USUAL_COUNT
+COUNT = hop_tester.USUAL_COUNT
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def run_round(tester, server, answer):
 
 
 def test_faults_are_reported_with_the_good_rounds_before_them(server, state):
-    tester = entrance_tests.EntranceTester(state)
+    tester = hop_tester.EntranceTester(state)
     run_round(tester, server, b"\0")
     run_round(tester, server, b"\0")
     assert not state.get().entrance_tests
@@ -53,12 +53,12 @@ def test_faults_are_reported_with_the_good_rounds_before_them(server, state):
     tester()
 
     faults = [series["faults"] for results in state.get().entrance_tests for series in results.values()]
-    assert faults == [{}, {DAMAGED: COUNT}, {REFUSED: entrance_tests.DOUBTFUL_COUNT}]
+    assert faults == [{}, {DAMAGED: COUNT}, {REFUSED: hop_tester.DOUBTFUL_COUNT}]
 
 
 def test_port_that_has_not_opened_yet_is_no_fault(server, state):
     server.close()
-    tester = entrance_tests.EntranceTester(state)
+    tester = hop_tester.EntranceTester(state)
 
     tester()
     tester()

@@ -6,10 +6,9 @@ from typing import NamedTuple
 
 import pytest
 
-from meshkit.services.expose.pod.agent import POLL_S
-from meshkit.services.expose.pod.envoy_applications import TRIAL_PERCENT
-from meshkit.services.expose.pod.failing_pods import MAX_REST_S, MAX_TRIAL_S, PodComparison
-from meshkit.services.expose.pod.pod_counts import Counts
+from meshkit.services.expose.pod.envoy_serving import TRIAL_PERCENT
+from meshkit.services.expose.pod.failing_pods import MAX_REST_S, MAX_TRIAL_S, Counts, PodComparison
+from meshkit.services.expose.pod.proxy_agent import POLL_S
 
 FOREVER_S = 1e9
 SEEDS = range(3)

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.services.expose.pod import endings, record_baselines, record_lines, record_store
-from meshkit.services.expose.pod.recorder import Recorder
-from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod import envoy_lines, request_recorder
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.request_recorder import Recorder
 
 KEY = "web.80"
 COMMON = "1700000000.000000 3 10.0.0.1 10.0.0.2:8080 0 100"
@@ -23,7 +23,7 @@ MAX_BYTES_PER_CALL = 8
 
 def create_request(choices, socket):
     """Return the lines of an HTTP request with a new path, on a new connection."""
-    fields = dict.fromkeys(record_lines.HTTP_FIELDS, "") | {
+    fields = dict.fromkeys(envoy_lines.HTTP_FIELDS, "") | {
         "key": KEY,
         "id": f"00{choices.randbytes(4).hex()}-0000",
         "peer": "spiffe://mesh/ns/default/dc/aks/svc/web",
@@ -48,9 +48,9 @@ def create_connection(_, socket):
 def recorder(monkeypatch, tmp_path):
     """Return the record of a serving proxy, whose tables are so small that a few calls fill them."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(endings, "MAX_SOCKETS", TABLE_SIZE)
-    monkeypatch.setattr(record_store, "MAX_ENTRIES", TABLE_SIZE)
-    monkeypatch.setattr(record_baselines, "MAX_BASELINES", TABLE_SIZE)
+    monkeypatch.setattr(envoy_lines, "MAX_SOCKETS", TABLE_SIZE)
+    monkeypatch.setattr(request_recorder, "MAX_ENTRIES", TABLE_SIZE)
+    monkeypatch.setattr(request_recorder, "MAX_BASELINES", TABLE_SIZE)
     state = SharedState()
     state.update_view(config={"datacenter": "eks", "exports": [{"key": KEY}]})
     return Recorder(state)
@@ -59,10 +59,12 @@ def recorder(monkeypatch, tmp_path):
 @pytest.mark.parametrize("create_lines", [create_request, create_connection])
 def test_memory_stops_growing_once_the_tables_are_full(recorder, create_lines):
     choices = random.Random(1)
-    reader = endings.LogReader(recorder)
+    reader = envoy_lines.LogReader(recorder)
 
     def read_calls(sockets):
-        Path(endings.LOG).write_text("".join(f"{line}\n" for each in sockets for line in create_lines(choices, each)))
+        Path(envoy_lines.LOG).write_text(
+            "".join(f"{line}\n" for each in sockets for line in create_lines(choices, each))
+        )
         list(reader.follow())
         assert recorder.take_results()[KEY].total() == CALLS
         gc.collect()

@@ -5,9 +5,9 @@ from contextlib import suppress
 
 import pytest
 
-from meshkit.services.expose.pod import hosts, self_tests
-from meshkit.services.expose.pod.names import REFUSED
-from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod import self_tests
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.proxy_names import REFUSED
 
 FAILED = "cluster.app.web.80.upstream_cx_connect_fail"
 
@@ -16,7 +16,7 @@ FAILED = "cluster.app.web.80.upstream_cx_connect_fail"
 def server(monkeypatch):
     """Yield a socket that refuses connections until it listens."""
     monkeypatch.setattr(self_tests, "INTERVAL_S", 0)
-    monkeypatch.setattr(hosts, "PATIENT_S", 0.01)
+    monkeypatch.setattr(self_tests, "PATIENT_S", 0.01)
     with socket.socket() as made:
         made.bind(("127.0.0.1", 0))
         made.settimeout(0)

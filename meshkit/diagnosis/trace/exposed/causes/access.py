@@ -8,7 +8,7 @@ from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.names import NO_KEYS
+from meshkit.services.expose.pod.proxy_names import NO_KEYS
 
 JWT_REQUIRED = "jwt_required"
 CONTINUES = "path_continues"

@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOG
 from meshkit.diagnosis.trace.exposed.causes.route import HEAL
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 from meshkit.services.expose import avoided_pods
-from meshkit.services.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.proxy_names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_view import Json
 
 RESET = "destination upstream_reset_before_response_started"
 READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"

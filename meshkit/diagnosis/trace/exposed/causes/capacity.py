@@ -6,7 +6,7 @@ from meshkit.base.config import proxy_settings
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.services.expose.pod.names import CLOSED, MEMORY
+from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY
 
 CAUSES = Causes[ExposedEvidence]("source sidecar")
 

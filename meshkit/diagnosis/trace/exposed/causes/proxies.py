@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.exposed.causes.renewal import (
 )
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.namespaces import format_removal
-from meshkit.services.expose.pod import task_errors
-from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod import status_page
+from meshkit.services.expose.pod.proxy_names import PROXY
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
 APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"
@@ -46,7 +46,7 @@ def _find_errors(evidence: ExposedEvidence, code: str) -> Problems:
     for side, hop in evidence.sides:
         errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
         for task, text in sorted(errors.items()):
-            if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
+            if status_page.classify_error(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 rest = f"; {describe_time_left(side)}" if task == "consul" and side.ready else ""
                 yield Problem(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
@@ -85,7 +85,7 @@ def _detect_missing(evidence: ExposedEvidence) -> Problems:
 
 
 @CAUSES.add(
-    task_errors.TOKEN_REJECTED,
+    status_page.TOKEN_REJECTED,
     "Consul rejects the ACL token of an exposure's proxies",
     symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
     evidence="the proxies report HTTP status 403 from Consul",
@@ -93,11 +93,11 @@ def _detect_missing(evidence: ExposedEvidence) -> Problems:
     severity="warning",
 )
 def _detect_rejected_token(evidence: ExposedEvidence) -> Problems:
-    return _find_errors(evidence, task_errors.TOKEN_REJECTED)
+    return _find_errors(evidence, status_page.TOKEN_REJECTED)
 
 
 @CAUSES.add(
-    task_errors.CONSUL_FAILED,
+    status_page.CONSUL_FAILED,
     "an exposure's proxies can't read from the Consul servers",
     symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
     evidence="the proxies report the error of their last request to Consul",
@@ -105,11 +105,11 @@ def _detect_rejected_token(evidence: ExposedEvidence) -> Problems:
     severity="warning",
 )
 def _detect_consul_errors(evidence: ExposedEvidence) -> Problems:
-    return _find_errors(evidence, task_errors.CONSUL_FAILED)
+    return _find_errors(evidence, status_page.CONSUL_FAILED)
 
 
 @CAUSES.add(
-    task_errors.OBJECT_MISSING,
+    status_page.OBJECT_MISSING,
     "an object of an exposure's proxies is missing or damaged",
     symptom="running proxies keep their last values, but new proxies may not start; without the NetworkPolicy, "
     "all namespaces can call the imported Services",
@@ -118,11 +118,11 @@ def _detect_consul_errors(evidence: ExposedEvidence) -> Problems:
     severity="warning",
 )
 def _detect_missing_objects(evidence: ExposedEvidence) -> Problems:
-    return _find_errors(evidence, task_errors.OBJECT_MISSING)
+    return _find_errors(evidence, status_page.OBJECT_MISSING)
 
 
 @CAUSES.add(
-    task_errors.TASK_FAILED,
+    status_page.TASK_FAILED,
     "an exposure's proxies can't read or apply a part of their configuration",
     symptom="the proxies keep using old endpoints, traffic rules or keys",
     evidence="the proxies report an error of the API server, of DNS or of an issuer of JWTs",
@@ -130,11 +130,11 @@ def _detect_missing_objects(evidence: ExposedEvidence) -> Problems:
     severity="warning",
 )
 def _detect_other_errors(evidence: ExposedEvidence) -> Problems:
-    return _find_errors(evidence, task_errors.TASK_FAILED)
+    return _find_errors(evidence, status_page.TASK_FAILED)
 
 
 @CAUSES.add(
-    task_errors.ACCOUNT_REJECTED,
+    status_page.ACCOUNT_REJECTED,
     "the API server rejects the ServiceAccount of an exposure's proxies",
     symptom="the proxies keep using old endpoints and traffic rules",
     evidence="the proxies report HTTP status 401 or 403, as after the deletion of their ServiceAccount or Role",
@@ -142,7 +142,7 @@ def _detect_other_errors(evidence: ExposedEvidence) -> Problems:
     severity="warning",
 )
 def _detect_rejected_account(evidence: ExposedEvidence) -> Problems:
-    return _find_errors(evidence, task_errors.ACCOUNT_REJECTED)
+    return _find_errors(evidence, status_page.ACCOUNT_REJECTED)
 
 
 @CAUSES.add(

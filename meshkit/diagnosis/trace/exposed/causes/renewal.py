@@ -7,8 +7,8 @@ from datetime import datetime
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
-from meshkit.services.expose.pod import task_errors
-from meshkit.services.expose.pod.names import UNREACHABLE
+from meshkit.services.expose.pod import status_page
+from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 
 CAUSES = Causes[ExposedEvidence]("source sidecar")
 
@@ -29,7 +29,7 @@ def is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
 
 
 @CAUSES.add(
-    task_errors.CANNOT_SIGN,
+    status_page.CANNOT_SIGN,
     "the datacenter can't sign certificates for an exposure's proxies",
     symptom="calls between namespaces or clusters fail when the namespace's last certificate expires",
     evidence="Consul reports an uninitialized CA, as in a secondary whose new leader has not reached the primary",
@@ -39,7 +39,7 @@ def is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
 def _detect_unsigned(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         errors = (error for page in side.pages.values() for error in page["errors"].items())
-        reasons = [text for task, text in errors if task_errors.classify(task, text) == task_errors.CANNOT_SIGN]
+        reasons = [text for task, text in errors if status_page.classify_error(task, text) == status_page.CANNOT_SIGN]
         if not reasons:
             continue
         name = side.place.datacenter

@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.exposed import legs
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.legs import Entry, Fault
-from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, RESET
+from meshkit.services.expose.pod.hop_series import REFUSED, RESENT, RESET
 
 HOPS: dict[Entry, Hop] = {
     Entry.CALLING_PROXY: "source sidecar",

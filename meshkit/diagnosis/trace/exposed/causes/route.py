@@ -12,8 +12,7 @@ from meshkit.services.expose import isolation_outcomes, members
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.planning.objects import is_own, is_own_service
 from meshkit.services.expose.planning.services import is_headless
-from meshkit.services.expose.pod.names import DRAINED, MESH_PORT, NOT_ADMITTED, PROXY
-from meshkit.services.expose.proxy_names import POD_LABELS
+from meshkit.services.expose.pod.proxy_names import DRAINED, MESH_PORT, NOT_ADMITTED, POD_LABELS, PROXY
 
 HEAL = "restore the objects of the Service's release: {heal}"
 NOT_EXPOSED = "caller_not_exposed"

@@ -7,7 +7,7 @@ from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, NODE_LO
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.exposed.causes.federation import list_probed
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.services.expose.pod.names import UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 
 NO_RESPONSE = "proxies_no_response"
 REQUESTS_FAILING = "requests_failing"

@@ -16,16 +16,14 @@ from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod import direct_tests
-from meshkit.services.expose.pod.names import AGENT_PORT, REFUSAL
-from meshkit.services.expose.pod.view import Json, View
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONTROL_CONTAINER, GREETING_FILES, REFUSAL
+from meshkit.services.expose.pod.proxy_view import Json, View
 
 CONNECT_S = 20.0
 CALL_FILES = (
     "meshkit/base/pod/transport.py",
-    "meshkit/services/expose/pod/lookups.py",
-    "meshkit/services/expose/pod/names.py",
     "meshkit/services/expose/pod/timed_calls.py",
+    "meshkit/services/expose/pod/proxy_names.py",
     *GREETING_FILES,
 )
 PROGRAM = Program(

@@ -34,8 +34,8 @@ from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.diagnosis.trace.mesh.measurement_keys import BOTH_DIRECTIONS, FORWARD
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.pod.names import READY, UNREACHABLE
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.proxy_names import READY, UNREACHABLE
+from meshkit.services.expose.pod.proxy_view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
 EXPLAIN_FAULTS = frozenset({"node_lost", "proxies_envoy_silent", "proxies_memory_limit", "gateway_lacks_route"})

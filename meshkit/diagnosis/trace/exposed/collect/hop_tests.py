@@ -26,9 +26,9 @@ from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod import hop_results
-from meshkit.services.expose.pod.hop_results import CALLING, SERVING, Series
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod import hop_series
+from meshkit.services.expose.pod.hop_series import CALLING, SERVING, Series
+from meshkit.services.expose.pod.proxy_view import Json
 
 ENTRIES = {
     CALLING: {
@@ -174,7 +174,7 @@ class _Tests:
             query["back"] = self.public.get(path.caller.datacenter, "")
             query["across"] = str(_share(crossing.back, len(origins), position))
         given = {name: value for name, value in query.items() if value}
-        return proxy_status.read_page(self.context, place, pod, f"{hop_results.PAGE}?{urlencode(given)}")
+        return proxy_status.read_page(self.context, place, pod, f"{hop_series.PAGE}?{urlencode(given)}")
 
     def _parse(self, role: str, origin: str, page: Json) -> Iterator[tuple[Leg, Series]]:
         side = self._get_side(role)

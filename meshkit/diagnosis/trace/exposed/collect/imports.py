@@ -11,9 +11,8 @@ from meshkit.clusters.backends.base.kube import Kube, Ref
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.services.expose.planning.objects import is_own, is_own_service
-from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
-from meshkit.services.expose.pod.view import Import
-from meshkit.services.expose.proxy_names import POD_LABELS
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, POD_LABELS, PROXY
+from meshkit.services.expose.pod.proxy_view import Import
 
 
 def is_import(kube: Kube, service: PathService) -> bool:

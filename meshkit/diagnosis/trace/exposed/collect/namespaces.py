@@ -36,10 +36,9 @@ from meshkit.services.expose import (
     proxy_status,
 )
 from meshkit.services.expose.namespaces import read_absence
-from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY
-from meshkit.services.expose.pod.status import ProxyStatus
-from meshkit.services.expose.pod.view import Json
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SELECTOR
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import ProxyStatus
 
 READ_S = 10.0
 RELOAD_S = 1.0

@@ -18,8 +18,8 @@ from meshkit.diagnosis.trace.plain.arguments import encode_path
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import direct_tests
-from meshkit.services.expose.pod.trial_requests import LISTEN_S, format_request
-from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.pod.direct_tests import LISTEN_S, format_request
+from meshkit.services.expose.pod.proxy_view import Json
 
 PROGRAM = Program(
     name="request",

@@ -19,7 +19,7 @@ from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.pod.names import UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 from meshkit.services.expose.proxy_config import find_places
 
 

@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
 from meshkit.diagnosis.trace.mesh.collect.clusters import read_sockets
 from meshkit.diagnosis.trace.plain.policies import find_port
-from meshkit.services.expose.pod.names import REFUSED
+from meshkit.services.expose.pod.proxy_names import REFUSED
 
 TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
 """The start of an alert and of a handshake message (RFC 8446, section 5.1)."""

@@ -20,8 +20,7 @@ from meshkit.mesh.checks import volumes
 from meshkit.mesh.checks.check import fill_placeholders
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation import server_volumes
-from meshkit.services.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
-from meshkit.services.expose.proxy_names import POD_LABELS
+from meshkit.services.expose.pod.proxy_names import MESH_PORT, POD_LABELS, REFUSAL, UNREACHABLE
 
 
 def explain_import(subject: Subject) -> Conclusion | None:

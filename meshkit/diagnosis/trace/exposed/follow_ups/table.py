@@ -18,8 +18,7 @@ from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import logs, network, pods
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.pod.proxy_names import PROXY, SELECTOR
 
 
 def _explain_exit(subject: Subject) -> Conclusion | None:

@@ -1,0 +1,230 @@
+"""Create the settings of Envoy's two logs of requests: the record for the agent, and the access log for the user.
+
+The record is always on, and goes to the agent through a pipe. The calling proxy gives each request an ID, from which
+both proxies decide whether to log it. These filters see each request, so they avoid CEL, which is slow.
+
+The access log is a JSON line on stdout for each request or TCP connection. An open connection keeps its filters. So
+HTTP filters always have this log, and runtime values turn it on and off.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any
+
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S
+from meshkit.services.expose.pod import envoy_lines
+from meshkit.services.expose.pod.envoy_lines import GRPC_FAILURES, HTTP_FIELDS
+from meshkit.services.expose.pod.envoy_parts import TYPES, create_extension, create_header
+from meshkit.services.expose.pod.proxy_names import ERROR_HEADER
+from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View
+from meshkit.services.expose.pod.record_format import SAMPLED_IDS, Levels, get_weight
+
+ID_HEADER = "x-meshkit-envoy-request"
+"""Carries a request's ID between the proxies. Because of its prefix, released serving proxies remove it too."""
+
+COPY_HEADER = "x-meshkit-request"
+RECORD_METADATA = "record"
+COPY_ID: tuple[Json, ...] = ({"remove": COPY_HEADER}, {"append": create_header(COPY_HEADER, f"%REQ({ID_HEADER})%")})
+ID_RECEIVER = create_extension(
+    "record",
+    "filters.http.header_to_metadata.v3.Config",
+    request_rules=[
+        {
+            "header": COPY_HEADER,
+            "on_header_present": {"metadata_namespace": RECORD_METADATA, "key": "id"},
+            "remove": True,
+        }
+    ],
+)
+"""Mutations and a filter that keep the ID for the serving proxy's log, and away from the application."""
+
+OWN_AGENTS = "meshkit"
+"""The start of the header User-Agent in meshkit's test requests and probes."""
+
+OVERALL_SHARE = "meshkit.record"
+MILLION = 1_000_000
+USUAL_IDS = "(?:" + "|".join(f"{level}[0-9]{start}" for level, start in enumerate(SAMPLED_IDS)) + ").*"
+NOTABLE_IDS = "[0-9](?:" + "|".join(f"{level}{start}" for level, start in enumerate(SAMPLED_IDS)) + ").*"
+"""Each dot enlarges the compiled pattern, whose size Envoy 1.36 limits."""
+
+
+def has_record(view: View) -> bool:
+    """Return whether Envoy logs HTTP requests. Only scripts/bench-expose turns that off, to measure its cost."""
+    return bool(view.config.get("record", True))
+
+
+def _create_record_runtime(view: View) -> Json:
+    """Return the runtime value for the overall limit."""
+    return {OVERALL_SHARE: MILLION // get_weight(view.sampling.overall)}
+
+
+def create_id(view: View, port: Import) -> Json:
+    """Return the header that a calling proxy's routes add."""
+    levels = view.sampling.ports.get(port["key"], Levels())
+    return create_header(ID_HEADER, f"{levels.usual}{levels.notable}%UNIQUE_ID%")
+
+
+def create_entrance_record(port: Import) -> Json:
+    """Return the log of an imported port. It sees only the last attempt of a request, as the caller does."""
+
+    def match(pattern: str) -> Json:
+        # A request that the proxy rejects has no ID.
+        matcher = {"safe_regex": {"regex": f"|{pattern}"}}
+        return _match_header(ID_HEADER, string_match=matcher, treat_missing_header_as_empty=True)
+
+    return _create_http_record({"key": port["key"], "id": f"%REQ({ID_HEADER})%"}, match(USUAL_IDS), match(NOTABLE_IDS))
+
+
+def create_exit_record() -> Json:
+    """Return the log of all served ports, whose routes have the ports' keys as their names. Polls have no ID."""
+
+    def match(pattern: str) -> Json:
+        value = {"string_match": {"safe_regex": {"regex": pattern}}}
+        matcher = {"filter": RECORD_METADATA, "path": [{"key": "id"}], "value": value}
+        return {"metadata_filter": {"matcher": matcher, "match_if_key_not_found": False}}
+
+    fields = {
+        "key": "%ROUTE_NAME%",
+        "id": f"%DYNAMIC_METADATA({RECORD_METADATA}:id)%",
+        "peer": "%DOWNSTREAM_PEER_URI_SAN%",
+    }
+    return _create_http_record(fields, match(USUAL_IDS), match(NOTABLE_IDS))
+
+
+def create_text_log(text: str) -> Json:
+    """Return a log that sends the agent a line for each connection."""
+    return _create_pipe_log({"text_format_source": {"inline_string": text}})
+
+
+def _create_pipe_log(log_format: Json) -> Json:
+    return create_extension("log", "access_loggers.file.v3.FileAccessLog", path=envoy_lines.LOG, log_format=log_format)
+
+
+def _create_http_record(fields: Json, is_usual_sample: Json, is_notable_sample: Json) -> Json:
+    is_grpc = _match_header("content-type", string_match={"prefix": "application/grpc"})
+    is_notable = _match_any(
+        {"response_flag_filter": {}},
+        {"status_code_filter": _compare(HTTPStatus.INTERNAL_SERVER_ERROR)},
+        {"duration_filter": _compare(round(1000 * SLOW_RESPONSE_S))},
+        _match_all(is_grpc, {"grpc_status_filter": {"statuses": list(GRPC_FAILURES.values())}}),
+    )
+    is_from_user = _match_header(
+        "user-agent", string_match={"prefix": OWN_AGENTS}, invert_match=True, treat_missing_header_as_empty=True
+    )
+    share = {"numerator": MILLION, "denominator": "MILLION"}
+    limit = {"runtime_key": OVERALL_SHARE, "percent_sampled": share, "use_independent_randomness": True}
+    is_sampled = _match_any(is_usual_sample, _match_all(is_notable, is_notable_sample))
+    condition = _match_all(is_sampled, is_from_user, {"runtime_filter": limit})
+    return _create_pipe_log({"json_format": HTTP_FIELDS | fields}) | {"filter": condition}
+
+
+def _compare(minimum: int) -> Json:
+    return {"comparison": {"op": "GE", "value": {"default_value": minimum, "runtime_key": "unused"}}}
+
+
+def _match_header(name: str, **matcher: Any) -> Json:
+    return {"header_filter": {"header": {"name": name, **matcher}}}
+
+
+def _match_all(*filters: Json) -> Json:
+    return {"and_filter": {"filters": filters}}
+
+
+def _match_any(*filters: Json) -> Json:
+    return {"or_filter": {"filters": filters}}
+
+
+CALLING = "calling"
+SERVING = "serving"
+ROUTE_METADATA = "meshkit"
+IS_ON = "meshkit.log.on"
+LOGS_ALL = "meshkit.log.all"
+
+ACCESS_FIELDS = {
+    "time": "%START_TIME%",
+    "flags": "%RESPONSE_FLAGS%",
+    "duration_ms": "%DURATION%",
+    "request_bytes": "%BYTES_RECEIVED%",
+    "response_bytes": "%BYTES_SENT%",
+}
+HTTP_ACCESS_FIELDS = {
+    "method": "%REQ(:METHOD):32%",
+    "path": "%PATH(NQ:PATH):256%",  # NQ removes the query
+    "status": "%RESPONSE_CODE%",
+    "reason": "%RESPONSE_CODE_DETAILS%",
+}
+GRPC_FIELDS = {"grpc_status": "%GRPC_STATUS_NUMBER%"}
+SERVING_DATACENTER = r"%CEL(re.extract(xds.cluster_name, r'(?:^|[.])to[.][^.]+[.]\d+[.]([^.]+)$', r'\1'))%"
+CALLING_DATACENTER = r"%CEL(re.extract(connection.uri_san_peer_certificate, '/dc/([^/]+)/', r'\1'))%"
+
+HAS_TCP_FAILED = "response.flags != 0"
+HAS_HTTP_FAILED = (
+    f"response.flags != 0 || response.code >= 500 || '{ERROR_HEADER}' in response.headers"
+    " || response.headers['grpc-status'] != '0' || response.trailers['grpc-status'] != '0'"
+)
+"""A missing header makes its comparison an error, which Envoy treats as false unless another part is true."""
+
+
+def create_runtime(view: View) -> Json:
+    """Return the runtime values for the user's choice, as percentages."""
+    layer = {IS_ON: 100 if has_access_log(view) else 0, LOGS_ALL: 100 if view.config.get("access_log") == "all" else 0}
+    layer |= _create_record_runtime(view)
+    return {"@type": f"{TYPES}service.runtime.v3.Runtime", "name": "runtime", "layer": layer}
+
+
+def create_tcp_access_logs(view: View, port: Import | Export, caller: str = "") -> list[Json]:
+    """Return the logs of a TCP filter. ``caller`` is the calling datacenter, if this proxy serves the port."""
+    fields = _describe(port) | {"side": SERVING if caller else CALLING, "datacenter": caller or SERVING_DATACENTER}
+    return [_create_access_log(fields, "true", HAS_TCP_FAILED)] if has_access_log(view) else []
+
+
+def create_entrance_access_log(port: Import) -> Json:
+    """Return the settings for an imported port's requests. Those that can overflow get a line for each attempt."""
+    fields = _describe(port) | {"side": CALLING, "datacenter": SERVING_DATACENTER}
+    is_direct = f"!has(xds.cluster_name) || xds.cluster_name != 'overflow.{port['key']}'"
+    return _create_http_settings(fields, is_direct)
+
+
+def create_routes_access_log(side: str) -> Json:
+    """Return the settings for a filter that all ports share. It logs the requests of routes with ``mark_route``."""
+    fields: Json = {key: f"%METADATA(ROUTE:{ROUTE_METADATA}:{key})%" for key in ("exposure", "port", "protocol")}
+    fields |= {"side": side, "datacenter": SERVING_DATACENTER if side == CALLING else CALLING_DATACENTER}
+    return _create_http_settings(fields, f"'{ROUTE_METADATA}' in xds.route_metadata.filter_metadata")
+
+
+def mark_route(view: View, port: Import | Export) -> Json:
+    """Return the settings of a route that name its port for ``create_routes_access_log``."""
+    return {"metadata": {"filter_metadata": {ROUTE_METADATA: _describe(port)}}} if has_access_log(view) else {}
+
+
+def has_access_log(view: View) -> bool:
+    """Return whether the proxy writes an access log."""
+    return "access_log" in view.config
+
+
+def _describe(port: Import | Export) -> Json:
+    return {"exposure": port["name"], "port": port["port"], "protocol": port["protocol"]}
+
+
+def _create_http_settings(fields: Json, condition: str) -> Json:
+    return {"access_log": [_create_access_log(fields | HTTP_ACCESS_FIELDS | GRPC_FIELDS, condition, HAS_HTTP_FAILED)]}
+
+
+def _create_access_log(fields: Json, condition: str, has_failed: str) -> Json:
+    """Return a log with these fields. ``condition`` and ``has_failed`` are expressions in CEL."""
+    log_format = {"json_format": fields | ACCESS_FIELDS}
+    log = create_extension("stdout", "access_loggers.stream.v3.StdoutAccessLog", log_format=log_format)
+    is_wanted = {"or_filter": {"filters": [_create_switch(LOGS_ALL), _create_condition(has_failed)]}}
+    return log | {
+        "filter": {"and_filter": {"filters": [_create_switch(IS_ON), _create_condition(condition), is_wanted]}}
+    }
+
+
+def _create_switch(key: str) -> Json:
+    return {"runtime_filter": {"runtime_key": key, "use_independent_randomness": True}}
+
+
+def _create_condition(expression: str) -> Json:
+    kind = "access_loggers.filters.cel.v3.ExpressionFilter"
+    return {"extension_filter": create_extension("cel", kind, expression=expression)}

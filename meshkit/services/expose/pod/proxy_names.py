@@ -1,0 +1,150 @@
+"""Define the names, ports and states that meshkit shares with the proxies' pods.
+
+Commands, the agent, the controller and the observer all import this module, so it imports nothing itself. During a
+rolling update, pods of two releases read each other's headers and states, so these values must not change.
+"""
+
+from __future__ import annotations
+
+PROXY = "meshkit-proxy"
+"""The name of the Deployment, and of its Service, Secret, ConfigMap and other objects."""
+
+SERVICE_LABEL = "kubernetes.io/service-name"
+PROXY_LABEL = "meshkit.dev/proxy"
+"""The label of the proxies' pods and of all their objects. Its value is ``true``."""
+
+PROGRAM_MAP = f"{PROXY}-program"
+CACHE = f"{PROXY}-cache"
+"""The Secret in which the proxies keep their last certificate, roots and intentions."""
+
+REVOKED_ROOTS_KEY = "revoked-roots"
+"""The key of the proxies' Secret with the IDs of the root CAs that Consul still lists, but that proxies refuse."""
+
+RULES = "meshkit-traffic"
+"""The ConfigMap with drained datacenters and weights."""
+
+WHOLE = 100_000
+"""The share that stands for all requests."""
+
+MEMORY_VARIABLE = "ENVOY_MEMORY_BYTES"
+"""The variable that tells the init container Envoy's memory limit."""
+
+SHARED_VARIABLE = "SHARED_PROXIES"
+"""The variable that tells an agent to watch the pods of all namespaces."""
+
+UID_VARIABLE = "POD_UID"
+"""The variable with the pod's UID. Other pods need it to read the status, and so never get that of another pod."""
+
+ALL = "*"
+"""In the traffic rules: all services of a datacenter."""
+
+CONTROLLER_EXPOSURES = "meshkit-system/"
+"""The start of the names of the exposures through which controllers read each other's exports."""
+
+EXPORT_SEPARATOR = "_"
+"""An exported Service has the name ``SERVICE_NAMESPACE``. No other exposure's name has this character."""
+
+CONFIG_KEY = "config.json"
+ADMIN_PORT = 19000
+AGENT_PORT = 9100
+MESH_PORT = 20000
+FIRST_IMPORT_PORT = 21000
+TUNNEL_PORT = 19001
+"""The port on loopback at which Envoy routes the agent's requests and TCP tunnels."""
+
+OVERFLOW_PORT = 19002
+"""The port on loopback at which Envoy sends each attempt of a request to another datacenter."""
+
+LOCAL_PORT = 19003
+"""The port on loopback at which a proxy serves its own calls to its namespace's exports."""
+
+ALIVE_PORT = 19004
+"""The port at which Envoy answers each request with status 200, unless it refuses all calls."""
+
+NEW_PORT_NAME = "mesh-tcp"
+"""A second name of the mesh port. Pods of commit 011abee6 lack it, so EndpointSlices show whether any are left."""
+
+DEFAULT_LIMITS = {"connections": 3000, "memory_bytes": 1 << 30, "window_bytes": 512 << 10}
+"""A calling pod's open connections or requests to one port, Envoy's memory, and the window of an HTTP/2 stream."""
+
+SERVICE_HEADER = "x-meshkit-service"
+"""The header that selects a route. Applications can't set it, and don't receive it."""
+
+ERROR_HEADER = "x-meshkit-error"
+"""The header of responses that a proxy creates: ``source`` or ``destination``, a space, and Envoy's reason."""
+
+MEMORY = "memory"
+"""Among the limits that a proxy has reached: the one for its whole pod."""
+
+CLOSED = "source connection_closed"
+"""The error of a test connection that ended although the application accepts connections."""
+
+REFUSAL = "application refused: "
+"""The start of the error of a test connection whose server has refused the client. The server's own error follows."""
+
+MEMBER_LABEL = "meshkit.dev/member"
+"""The label of the Service that stands for one member of a headless Service. Its EndpointSlices get it too."""
+
+IMPORT_LABEL = "meshkit.dev/import"
+"""The label of the objects that a controller derives from ServiceExports. Its value is ``true``."""
+
+STATUS = "status"
+"""The route at which a proxy reports the states of its exports to other proxies."""
+
+PATIENT = "patient"
+"""The prefix of the routes and clusters through which an agent finds out whether a silent peer is only slow."""
+
+WIRE = "wire"
+"""The prefix of the listeners within Envoy that pass an HTTP cluster's encrypted bytes to a TCP cluster."""
+
+DIRECT_HEADER = "x-meshkit-direct"
+"""The header with which a proxy reports that all pods of its namespace accept TCP without a tunnel."""
+
+LOSS_HEADER = "x-meshkit-loss"
+"""The header with which a proxy reports that a gateway or another proxy is silent. Its value identifies these pods."""
+
+READY = "ready"
+NO_PODS = "no ready pods"
+DRAINED = "drained"
+UNREACHABLE = "unreachable"
+DENIED = "denied"
+UNKNOWN = "not exposed"
+
+NO_KEYS = "no keys for JWTs"
+NO_HOST = "host unreachable"
+
+FAILURE = "{}.failure"
+"""Among the states that a proxy reports to others: the key for why it can't connect to a port's application."""
+
+UNTESTED = "{}.untested"
+"""Among these states: the key that exists until the proxy has tested a port that other datacenters serve too."""
+
+REFUSED = "Connection refused"
+
+NOT_ADMITTED = "a proxy doesn't accept connections from its namespace: "
+"""The start of the failure of a name whose proxies can't reach each other. The connection's error follows."""
+
+NO_APPLICATION = "application unreachable"
+"""The state of a destination whose pods are ready, but fail the test connections."""
+
+COUNTERS = {
+    "requests": "Requests that got a response or failed. For TCP, connections.",
+    "errors": "Requests that failed in the network or in the server.",
+    "abandoned": "Requests that their callers ended before any response.",
+    "resets": "TCP connections that were reset or cut, which the other end saw as a normal end.",
+    "sent_bytes": "Bytes sent to the serving cluster, before encryption.",
+    "received_bytes": "Bytes received from the serving cluster, after decryption.",
+}
+"""The counters of each flow, with their help texts."""
+
+
+POD_LABELS = {PROXY_LABEL: "true"}
+SELECTOR = "meshkit.dev/proxy=true"
+CONTROL_CONTAINER = "control"
+VERSION = "meshkit.dev/version"
+"""The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
+
+GREETING_FILES = tuple(
+    f"meshkit/base/protocols/{name}.py" for name in ("blocking", "catalog", "mysql", "redis", "smtp", "ssh", "steps")
+)
+"""The files with which a test connection answers a server's greeting."""

@@ -1,0 +1,540 @@
+"""Turn the lines of Envoy's log into the record of recent requests, and serve it as the page ``/requests``.
+
+Each line passes three stages. Baselines learn how long the answers of each port and path usually take, and whether a
+path usually accepts requests. The verdict compares the line with its baseline, and decides how the request or TCP
+connection has ended and where, as far as one proxy can tell. The store then keeps a bounded number of entries: the
+latest ones of each port are complete, and older ones become a sample.
+
+Both proxies of a request give it the same rank, so their samples keep the same requests, and commands can join them.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import random
+import re
+import threading
+import time
+from array import array
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import NamedTuple
+
+from meshkit.base.model import thresholds
+from meshkit.base.model.thresholds import PROCESS_MARGIN_S, SLOW_STEP_S
+from meshkit.base.pod.errors import QueryError
+from meshkit.base.pod.server import Page
+from meshkit.services.expose.pod import envoy_lines
+from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.envoy_lines import Ending, RequestLine
+from meshkit.services.expose.pod.recent_outcomes import Result, Results
+from meshkit.services.expose.pod.record_format import Entry, Levels, Sampler, Side, Stage, Verdict, get_weight
+
+MIN_SAMPLES = 5
+FIRST_SAMPLES = 30
+MAX_SAMPLES = 90
+SAMPLE_PAUSE_S = 20.0
+"""After its first samples, a baseline takes them with this pause, so that a fault needs minutes to become usual."""
+
+LEARNING_S = 600.0
+"""A younger baseline may have begun during a fault, so the absolute limit for slow responses applies too."""
+
+LONG_POLL_S = 10.0
+"""A path is a long poll if a quarter of its requests wait this long."""
+
+REJECTIONS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.TOO_MANY_REQUESTS)
+"""Healthy callers get long series of other statuses, such as 404 while they wait for an object."""
+
+SERIES = 10
+"""Rejections are failures from this many in a row, if the path has once accepted as many requests in a row."""
+
+MAX_BASELINES = 1000
+IDENTIFIER = re.compile(r"/(?!v\d+(?:/|$))[^/\d]*\d[^/]*")
+"""A segment of a path that has a digit, and is no version."""
+
+
+class Expectation(NamedTuple):
+    """The usual wait for an answer, and the wait above which it is slow."""
+
+    usual_s: float
+    limit_s: float
+    is_long_poll: bool = False
+
+
+class Baseline:
+    """Samples of the waits of one port or path."""
+
+    def __init__(self, now: float) -> None:
+        self.samples = array("f")
+        self.expectation = Expectation(0.0, math.inf)
+        self.began_at = now
+        self.answered_at = -math.inf
+        self._sampled_at = now
+        self._accepted = 0
+        self._rejected = 0
+
+    def add_status(self, status: int) -> bool:
+        """Count an application's answer, and return whether it shows that the path has stopped accepting requests."""
+        if self._accepted < SERIES:
+            self._accepted = self._accepted + 1 if status < HTTPStatus.BAD_REQUEST else 0
+        self._rejected = self._rejected + 1 if status in REJECTIONS else 0
+        return min(self._accepted, self._rejected) >= SERIES
+
+    def add(self, wait_s: float, now: float) -> None:
+        """Take a sample if one is due."""
+        if len(self.samples) >= FIRST_SAMPLES and now - self._sampled_at < SAMPLE_PAUSE_S:
+            return
+        self._sampled_at = now
+        self.samples.append(wait_s)
+        del self.samples[:-MAX_SAMPLES]
+        ordered = sorted(self.samples)
+        median_s = ordered[(len(ordered) - 1) // 2]
+        upper_s = ordered[(len(ordered) - 1) * 3 // 4]
+        margin_s = max(thresholds.PROCESS_MARGIN_S, thresholds.SLOW_DEVIATIONS * (upper_s - median_s))
+        limit_s = thresholds.get_slow_limit_s(median_s, margin_s)
+        self.expectation = Expectation(median_s, limit_s, is_long_poll=upper_s >= LONG_POLL_S)
+
+
+class Baselines:
+    """The baselines of the most recently used ports and paths."""
+
+    def __init__(self) -> None:
+        self._ports = OrderedDict[int, Baseline]()
+        self._paths = OrderedDict[int, Baseline]()
+
+    def find(self, entry: Entry, now: float) -> PathBaseline:
+        """Return the baselines for a request."""
+        port = hash((entry.key, entry.side, entry.datacenter))
+        # The names of gRPC's services have digits too, but no identifiers.
+        path = IDENTIFIER.sub(lambda found: found[0] if ".v" in found[0] else "/*", entry.path)
+        return PathBaseline(_find(self._ports, port, now), _find(self._paths, hash((port, entry.method, path)), now))
+
+
+class PathBaseline(NamedTuple):
+    """The baseline of a path, and that of its port, which applies while the path is new."""
+
+    port: Baseline
+    path: Baseline
+
+    def get_expectation(self, rtt_s: float, now: float) -> Expectation:
+        """Return the expectation for the next request. A port that answers nothing hangs, and has no long polls."""
+        own = self.path.expectation
+        if own.is_long_poll and now - self.port.answered_at < 2 * own.limit_s:
+            return own
+        absolute = Expectation(rtt_s, rtt_s + thresholds.SLOW_RESPONSE_S)
+        known = self.path if len(self.path.samples) >= MIN_SAMPLES else self.port
+        usual_s, limit_s, is_long_poll = known.expectation
+        if len(known.samples) < MIN_SAMPLES or is_long_poll:
+            return absolute
+        if now - known.began_at >= LEARNING_S:
+            return known.expectation
+        return absolute if usual_s > absolute.limit_s else Expectation(usual_s, min(limit_s, absolute.limit_s))
+
+    def add_answer(self, wait_s: float, now: float) -> None:
+        """Learn from an answer that is part of the sample of all requests."""
+        self.port.answered_at = now
+        self.path.add(wait_s, now)
+        if not self.path.expectation.is_long_poll:
+            self.port.add(wait_s, now)
+
+    def add_long_wait(self, wait_s: float, now: float) -> None:
+        """Learn from any other request, but only that a path has been a long poll from the start."""
+        if wait_s >= LONG_POLL_S and (not self.path.samples or self.path.expectation.is_long_poll):
+            self.path.add(wait_s, now)
+
+
+def _find(known: OrderedDict[int, Baseline], name: int, now: float) -> Baseline:
+    found = known.pop(name) if name in known else Baseline(now)
+    known[name] = found
+    if len(known) > MAX_BASELINES:
+        known.popitem(last=False)
+    return found
+
+
+OWN_STAGE: dict[Side, Stage] = {"calling": "calling proxy", "serving": "serving proxy"}
+NEXT_STAGE: dict[Side, Stage] = {"calling": "between", "serving": "application"}
+NEXT_HOP = {"calling": "the serving proxy", "serving": "the application"}
+
+# The reasons by a part of Envoy's response code details. The first match counts.
+OWN_FAILURES = {
+    "overflow": "the proxy reached its connection limit",
+    "overload": "the proxy reached its memory limit",
+    "rbac_access_denied": "the caller's namespace may not call this port",
+    "_not_found": "the proxy has no route for this port",
+}
+NEXT_FAILURES = {
+    "no_healthy_upstream": "{} has no ready endpoint",
+    "Connection_refused": "{} refused the connection",
+    "connection_timeout": "the connection to {} timed out",
+    "connection_failure": "the proxy can't connect to {}",
+    "protocol_error": "{} sent an invalid response",
+    "upstream_reset_after": "the connection to {} ended during the response",
+    "upstream_reset": "the connection to {} ended before the response",
+}
+HANDSHAKE_ROUND_TRIPS = 2
+NO_RESPONSE = "no response until the caller gave up"
+
+
+def _evaluate_request(line: RequestLine, expected: Expectation, rtt_s: float) -> Verdict:
+    """Return the verdict on an HTTP request."""
+    status = line.entry.status
+    if line.is_tunnel and 0 < status < HTTPStatus.MULTIPLE_CHOICES:  # either end may close a tunnel in any way
+        return Verdict()
+    if "DPE" in line.flags:
+        return Verdict("failed", "caller", "the request is malformed")
+    if failure := _find_failure(line):
+        return failure
+    if line.answer_s is None:
+        return _evaluate_abandoned(line, expected)
+    return _evaluate_times(line, expected, rtt_s)
+
+
+def explain_rejection(status: int) -> Verdict:
+    """Return the verdict on a request for a path that has stopped accepting requests."""
+    return Verdict("failed", "application", f"the application now rejects this path with status {status}")
+
+
+def _find_failure(line: RequestLine) -> Verdict | None:
+    side = line.entry.side
+    status = line.entry.status
+    origin, _, details = line.error.partition(" ")
+    is_own_response = status >= HTTPStatus.OK and line.times.answered_s is None
+    if is_own_response or line.details.startswith(("upstream_reset", "overload")):
+        return _explain(side, line.details, status)
+    # An application that calls another exposure may pass that header on. The serving proxy's entry corrects this.
+    if side == "calling" and origin == "destination":
+        return _explain("serving", details, status)
+    if line.can_overflow and origin == "source":
+        return _explain(side, details, status)
+    if line.grpc_failure:
+        return Verdict("failed", "application", f"the application returned gRPC status {line.grpc_failure}")
+    if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        return Verdict("failed", "application", f"the application returned status {status}")
+    return None
+
+
+def _explain(side: Side, details: str, status: int) -> Verdict:
+    """Return the verdict on a response that a proxy has created or cut."""
+    if details.startswith("jwt_authn"):
+        return Verdict("failed", "caller", "the request has no valid JWT")
+    for part, reason in OWN_FAILURES.items():
+        if part in details:
+            return Verdict("failed", OWN_STAGE[side], reason)
+    for part, reason in NEXT_FAILURES.items():
+        if part in details:
+            # A serving proxy can only pass a cut response on by cutting it too.
+            is_unclear = side == "calling" and details.startswith("upstream_reset_after")
+            return Verdict("failed", "" if is_unclear else NEXT_STAGE[side], reason.format(NEXT_HOP[side]))
+    if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_IMPLEMENTED):
+        return Verdict("failed", "caller", "the request is malformed or not supported")
+    is_drained = details == "direct_response" and status != HTTPStatus.NOT_FOUND
+    reason = "all clusters are drained" if is_drained else "the proxy rejected the request"
+    return Verdict("failed", OWN_STAGE[side], reason)
+
+
+def _evaluate_abandoned(line: RequestLine, expected: Expectation) -> Verdict:
+    side = line.entry.side
+    if line.times.received_s is None and line.has_small_request:
+        return Verdict("abandoned", "caller", "the caller didn't send a complete request")
+    if expected.is_long_poll and line.times.forwarded_s is not None and line.wait_s <= expected.limit_s:
+        return Verdict()
+    usual_s = 0.0 if expected.is_long_poll else expected.usual_s
+    if line.connect_s + line.wait_s < usual_s + PROCESS_MARGIN_S:
+        if line.entry.status:  # the caller needed only the headers
+            return Verdict()
+        return Verdict("abandoned", "caller", "the caller left before the response was due")
+    if line.times.forwarded_s is None or line.connect_s > line.wait_s:
+        return Verdict("abandoned", NEXT_STAGE[side], f"no connection to {NEXT_HOP[side]} in time for the caller")
+    reason = "the response stalled until the caller gave up" if line.entry.status else NO_RESPONSE
+    return Verdict("abandoned", _get_waiting_stage(side), reason)
+
+
+def _evaluate_times(line: RequestLine, expected: Expectation, rtt_s: float) -> Verdict:
+    side = line.entry.side
+    handshake_s = HANDSHAKE_ROUND_TRIPS * rtt_s
+    if line.has_small_request and (line.times.received_s or 0.0) > rtt_s + SLOW_STEP_S:
+        return Verdict("slow", "caller", "the caller sent the request slowly")
+    if line.connect_s > handshake_s + SLOW_STEP_S:
+        return Verdict("slow", NEXT_STAGE[side], f"connecting to {NEXT_HOP[side]} was slow")
+    # With overflow, another listener connects, so the wait includes the handshake.
+    if not expected.is_long_poll and line.wait_s > expected.limit_s + (handshake_s if line.can_overflow else 0.0):
+        return Verdict("slow", _get_waiting_stage(side), "the response was slow")
+    return Verdict()
+
+
+def _evaluate_connection(entry: Entry, ending: Ending, rtt_s: float, *, expects_answer: bool) -> Verdict:
+    """Return the verdict on a TCP connection. Some protocols have no answers, or always end with a reset."""
+    side = entry.side
+    if ending.flags:
+        return _explain(side, "overflow" if "UO" in ending.flags else "connection_failure", status=0)
+    if ending.counter == "cut":
+        return Verdict("failed", "between", "the connection was cut")
+    if expects_answer and side == "serving" and ending.counter == "aborted":
+        return Verdict("failed", "application", "the application reset the connection")
+    if expects_answer and entry.request_bytes and not entry.response_bytes:
+        return _evaluate_silence(entry, ending, rtt_s)
+    if ending.connect_s > HANDSHAKE_ROUND_TRIPS * rtt_s + SLOW_STEP_S:
+        return Verdict("slow", NEXT_STAGE[side], f"connecting to {NEXT_HOP[side]} was slow")
+    return Verdict(reason="the connection ended with a reset" if ending.counter else "")
+
+
+def _evaluate_silence(entry: Entry, ending: Ending, rtt_s: float) -> Verdict:
+    if not ending.is_ended_by_caller:
+        return Verdict("failed", _get_waiting_stage(entry.side), "the connection ended without a response")
+    if entry.duration_s < (HANDSHAKE_ROUND_TRIPS + 1) * rtt_s + PROCESS_MARGIN_S:
+        return Verdict("abandoned", "caller", "the caller left before the response was due")
+    return Verdict("abandoned", _get_waiting_stage(entry.side), NO_RESPONSE)
+
+
+def _get_waiting_stage(side: Side) -> Stage:
+    return "application" if side == "serving" else ""
+
+
+MAX_ENTRIES = 6000
+MAX_GROUP_ENTRIES = 2000
+MAX_AGE_S = 3600.0
+DEFAULTS = Entry._field_defaults
+
+
+class Stored(NamedTuple):
+    """An entry as JSON, which takes half the memory. It is in each sample whose weight is below ``1 / rank``."""
+
+    ended_at: float
+    rank: float
+    weight: float
+    text: str
+
+
+class GroupName(NamedTuple):
+    """The entries that compete for space. Good requests never replace notable ones."""
+
+    key: str
+    side: str
+    is_notable: bool
+
+
+@dataclass
+class Group:
+    """Entries, oldest first. None that has ended after ``thinned_until`` was dropped."""
+
+    entries: list[Stored] = field(default_factory=list)
+    thinned_until: float = -math.inf
+
+    def thin(self) -> None:
+        """Keep the newer half, and at most half of the rest with higher weights (priority sampling)."""
+        middle = (len(self.entries) + 1) // 2
+        older = self.entries[:middle]
+        cutoff = sorted(each.rank for each in older)[middle // 2]
+        self.thinned_until = max(self.thinned_until, older[-1].ended_at)
+        kept = (each for each in older if each.rank < cutoff)
+        self.entries[:middle] = [each._replace(weight=max(each.weight, 1 / cutoff)) for each in kept]
+
+
+class Store:
+    """The entries of all ports. If space runs out, the largest group shrinks."""
+
+    def __init__(self) -> None:
+        self._groups: dict[GroupName, Group] = {}
+        self._size = 0
+
+    def add(self, entry: Entry, rank: float, now: float, *, is_notable: bool) -> None:
+        """Store an entry. ``rank`` is random, below ``1 / entry.weight``, and the same in both proxies."""
+        fields = {name: value for name, value in entry._asdict().items() if value != DEFAULTS.get(name)}
+        group = self._groups.setdefault(GroupName(entry.key, entry.side, is_notable), Group())
+        group.entries.append(Stored(now, rank, entry.weight, json.dumps(fields)))
+        self._size += 1
+        if self._size > MAX_ENTRIES or len(group.entries) > MAX_GROUP_ENTRIES:
+            largest = max(self._groups.values(), key=lambda each: len(each.entries))
+            self._size -= len(largest.entries)
+            largest.thin()
+            self._size += len(largest.entries)
+
+    def expire(self, keys: Collection[str], now: float) -> None:
+        """Drop old entries, and those of ports that no longer exist."""
+        self._groups = {name: group for name, group in self._groups.items() if name.key in keys}
+        for group in self._groups.values():
+            while group.entries and now - group.entries[0].ended_at > MAX_AGE_S:
+                del group.entries[0]
+        self._size = sum(len(group.entries) for group in self._groups.values())
+
+    def select(self, keys: Collection[str], side: str, since: float) -> tuple[list[Stored], float]:
+        """Return entries, and the time since which no notable one is missing. An empty ``side`` selects both."""
+        groups = {name: each for name, each in self._groups.items() if name.key in keys and side in ("", name.side)}
+        found = [each for group in groups.values() for each in group.entries if each.ended_at >= since]
+        return found, max([since, *(group.thinned_until for name, group in groups.items() if name.is_notable)])
+
+
+ANSWERED_CONNECTIONS = 10
+"""A TCP port is expected to answer once this many connections in a row have got an answer, and ended normally."""
+
+PART_ENTRIES = 200
+
+
+class Recorder:
+    """The record of one proxy. It changes too often for snapshots, so it has its own lock."""
+
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
+        self._lock = threading.Lock()
+        self._store = Store()
+        self._sampler = Sampler()
+        self._baselines = Baselines()
+        self._answered = Counter[tuple[str, Side]]()
+        self._results = defaultdict[str, Counter[Result]](Counter)
+        self._taken_at = time.monotonic()
+        self._complete_since = time.monotonic()
+
+    def add_request(self, text: str) -> None:
+        """Record a line about an HTTP request. Ignore a damaged line, such as the first one after a restart."""
+        with self._lock, suppress(ValueError, KeyError):
+            self._add_request(envoy_lines.parse_request(text))
+
+    def add_connection(self, ending: Ending) -> None:
+        """Record a TCP connection."""
+        direction, _, path = ending.name.partition(".")
+        key, _, datacenter = path.rpartition(".")
+        side: Side = "calling" if direction == "to" else "serving"
+        entry = envoy_lines.parse_common(key, side, ending.fields)._replace(kind="connection", datacenter=datacenter)
+        if self._is_own(entry):
+            return
+        with self._lock:
+            expects_answer = self._answered[key, side] >= ANSWERED_CONNECTIONS
+            if not expects_answer and entry.request_bytes:
+                is_normal = entry.response_bytes and (side == "calling" or not ending.counter)
+                self._answered[key, side] = self._answered[key, side] + 1 if is_normal else 0
+            rtt_s = self._get_rtt_s(entry)
+            verdict = _evaluate_connection(entry, ending, rtt_s, expects_answer=expects_answer)
+            is_empty = not entry.request_bytes and not entry.response_bytes
+            if is_empty and verdict.outcome == "ok" and ending.is_ended_by_caller:
+                entry = _mark_unused(entry, was_reset=bool(ending.counter))
+            else:
+                entry = entry.with_verdict(verdict)
+            self._keep(entry, _draw_rank(), is_notable=not is_empty and not entry.response_bytes)
+
+    def add_unused(self, key: str, fields: str, *, was_reset: bool) -> None:
+        """Record a connection to an HTTP port on which the caller has sent nothing."""
+        port = self._state.get().applied.view.imports_by_key.get(key)
+        if port and port["protocol"] != "tcp":
+            entry = envoy_lines.parse_common(key, "calling", fields)
+            if not self._is_own(entry):
+                with self._lock:
+                    self._keep(_mark_unused(entry, was_reset=was_reset), _draw_rank(), is_notable=False)
+
+    def take_results(self) -> Results:
+        """Return the results since the last call. Also adapt the sampling, and drop old entries."""
+        snapshot = self._state.get()
+        keys = snapshot.view.keys
+        now = time.monotonic()
+        with self._lock:
+            results = self._results
+            self._results = defaultdict(Counter)
+            self._answered = Counter({name: count for name, count in self._answered.items() if name[0] in keys})
+            self._store.expire(keys, now)
+            sampling = self._sampler.decide(now - self._taken_at)
+            self._taken_at = now
+            if snapshot.view.sampling.overall:
+                self._complete_since = now
+        self._state.update_view(sampling=sampling)
+        return results
+
+    def create_page(self, query: Mapping[str, str]) -> Page:
+        """Return the entries for ``since_s``, ``side`` and ``keys``. None of the last ``complete_s`` was dropped."""
+        view = self._state.get().view
+        try:
+            since_s = min(MAX_AGE_S, max(0.0, float(query.get("since_s", MAX_AGE_S))))
+        except ValueError as error:
+            raise QueryError("since_s must be a number") from error
+        keys = set(query["keys"].split(",")) if "keys" in query else view.keys
+        with self._lock:
+            now = time.monotonic()
+            found, complete_since = self._store.select(keys, query.get("side", ""), now - since_s)
+        complete_s = 0.0 if view.sampling.overall else now - max(complete_since, self._complete_since)
+        parts = _encode(found, complete_s, now, has_paths=view.records_paths)
+        return Page(HTTPStatus.OK, "application/json", map(str.encode, parts))
+
+    def _add_request(self, line: RequestLine) -> None:
+        entry = line.entry
+        overall = get_weight(self._state.get().applied.view.sampling.overall)
+        self._sampler.count_lines(overall)
+        levels = Levels(int(entry.id[0]), int(entry.id[1])) if entry.id else Levels()
+        rank = int(entry.id[2:10], 16) / (1 << 32) if entry.id else _draw_rank()
+        weight = get_weight(levels.notable if line.is_notable else levels.usual)
+        if rank * weight >= 1:  # Envoy's filter also infers gRPC statuses
+            return
+        if entry.side == "calling":
+            self._sampler.count_requests(entry.key, weight * overall, is_notable=line.is_notable)
+        entry = self._evaluate(line, is_usual_sample=rank * get_weight(levels.usual) < 1)
+        self._keep(entry._replace(weight=weight * overall), rank / overall, is_notable=line.is_notable)
+
+    def _evaluate(self, line: RequestLine, *, is_usual_sample: bool) -> Entry:
+        now = time.monotonic()
+        rtt_s = self._get_rtt_s(line.entry)
+        baseline = self._baselines.find(line.entry, now)
+        expected = baseline.get_expectation(rtt_s, now)
+        entry = line.entry.with_verdict(_evaluate_request(line, expected, rtt_s))
+        if entry.outcome in ("ok", "slow") and entry.status and baseline.path.add_status(entry.status):
+            entry = entry.with_verdict(explain_rejection(entry.status))
+        if entry.outcome != "failed" and None not in (line.times.received_s, line.times.forwarded_s):
+            learn = baseline.add_answer if is_usual_sample and line.answer_s is not None else baseline.add_long_wait
+            learn(line.wait_s, now)
+        if entry.side == "calling":
+            delay_s = 0.0 if entry.outcome == "ok" else line.wait_s - expected.usual_s
+            return entry._replace(wait_s=round(line.wait_s - rtt_s, 3), delay_s=round(delay_s, 3), upstream="")
+        if line.attempts > 1 and line.connect_s > line.wait_s and entry.outcome in ("slow", "abandoned"):
+            entry = entry._replace(upstream="")  # an earlier pod has caused the delay
+        return entry._replace(wait_s=round(line.connect_s + line.wait_s, 3))
+
+    def _keep(self, entry: Entry, rank: float, *, is_notable: bool) -> None:
+        view = self._state.get().view
+        if entry.key not in view.keys:
+            return
+        if not view.records_paths:
+            entry = entry._replace(path="")
+        # A serving proxy's entry may explain a failure that only the calling proxy has seen.
+        is_notable = entry.outcome != "ok" or (is_notable and entry.side == "serving")
+        self._store.add(entry, rank, time.monotonic(), is_notable=is_notable)
+        if entry.kind != "unused":
+            result = Result(
+                entry.side, entry.datacenter, entry.outcome, entry.stage, status=entry.status, reason=entry.reason
+            )
+            self._results[entry.key][result] += round(entry.weight)
+
+    def _get_rtt_s(self, entry: Entry) -> float:
+        """Return the round trip to the serving proxy, or to the farthest one if the datacenter is unknown."""
+        snapshot = self._state.get()
+        port = snapshot.applied.view.imports_by_key.get(entry.key)
+        if entry.side == "serving" or not port:
+            return 0.0
+        reports = snapshot.get_reports(port).items()
+        return max((each.rtt_s or 0.0 for name, each in reports if entry.datacenter in ("", name)), default=0.0)
+
+    def _is_own(self, entry: Entry) -> bool:
+        """Return whether a connection is a test from a proxy's pod."""
+        return entry.side == "calling" and entry.downstream in self._state.get().view.proxy_addresses
+
+
+def _draw_rank() -> float:
+    return random.random()  # noqa: S311 - no secret
+
+
+def _mark_unused(entry: Entry, *, was_reset: bool) -> Entry:
+    reason = f"the caller {'reset' if was_reset else 'closed'} the connection without a request"
+    return entry._replace(kind="unused", stage="caller", reason=reason)
+
+
+def _encode(found: list[Stored], complete_s: float, now: float, *, has_paths: bool) -> Iterator[str]:
+    """Yield the page in parts, so that it takes little memory."""
+
+    def encode_entries(entries: Iterable[Stored]) -> Iterator[str]:
+        for each in entries:
+            fields = json.loads(each.text) | {"age_s": round(now - each.ended_at, 3), "weight": round(each.weight, 2)}
+            yield json.dumps(fields if has_paths else fields | {"path": ""}, separators=(",", ":"))
+
+    yield f'{{"complete_s":{complete_s:.3f},"requests":['
+    for start in range(0, len(found), PART_ENTRIES):
+        yield ("," if start else "") + ",".join(encode_entries(found[start : start + PART_ENTRIES]))
+    yield "]}\n"

@@ -1,0 +1,143 @@
+"""Define the page ``/status`` of a proxy's agent, and the causes of the errors on it.
+
+The page has what Envoy has applied, the state of each port in each datacenter, and what the agent's own tests have
+found. Commands wait on it after a change, and checks and traces evaluate it without sending a request. The agent
+derives its metrics from the same page with the same functions, so that metrics and commands report the same codes.
+"""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from meshkit.services.expose.pod.hop_series import Series
+
+# Without the import of annotations, TypedDict can tell which keys are required.
+
+
+FAILING_SHARE = 0.2
+MIN_FAILURES = 3
+"""A port is failing if at least this share and this number of its recent requests have failed."""
+
+
+class DestinationStatus(TypedDict):
+    """An imported port in one serving datacenter.
+
+    ``detail`` is why that datacenter's proxies don't respond, and ``failure`` why they can't reach the application.
+    """
+
+    state: str
+    rtt_s: float | None
+    detail: str
+    weight: int
+    failure: NotRequired[str]
+
+
+class Outcomes(TypedDict):
+    """The recent requests or TCP connections to an imported port.
+
+    ``failed`` includes ``unanswered``, which are requests that their clients ended before any response.
+    """
+
+    requests: int
+    failed: int
+    unanswered: int
+    by_callers: NotRequired[int]
+    """The part of ``failed`` that callers have caused, such as malformed requests and early cancellations."""
+    slow: NotRequired[int]
+    period_s: NotRequired[float]
+    reason: NotRequired[str]
+    """The most common reason of the failures. It contains no text of a caller."""
+
+
+class AvoidedPod(TypedDict):
+    """A pod that gets no requests, except for trials. ``outcomes`` are those that have led to that decision."""
+
+    address: str
+    outcomes: Outcomes
+
+
+class Trust(TypedDict):
+    """The IDs of the root CAs that a proxy trusts. Both fields are empty until Consul has responded."""
+
+    roots: list[str]
+    issuer: str
+    """The active root, if the proxy's certificate is from its current signing key."""
+
+
+class ProxyStatus(TypedDict):
+    """What a proxy has applied and observed. Ports have the key ``NAME.PORT``."""
+
+    config: str
+    """The digest of the applied configuration."""
+    rules: int
+    """The version of the applied traffic rules."""
+    unapplied: list[str]
+    """The files that Envoy has not loaded."""
+    errors: dict[str, str]
+    """The current error of each task."""
+    certificate_expires: str
+    exports: dict[str, str]
+    """The state of each served port."""
+    imports: dict[str, dict[str, DestinationStatus]]
+    """Each called port, by serving datacenter."""
+    open: dict[str, int]
+    """The open requests and connections by Envoy's cluster."""
+    silent_pods: NotRequired[list[str]]
+    detours: NotRequired[list[str]]
+    has_old_pods: NotRequired[bool]
+    limits: NotRequired[dict[str, int]]
+    reached_limits: NotRequired[list[str]]
+    """The limits that were reached in the last minute."""
+    name_failures: NotRequired[dict[str, str]]
+    """Why the names that callers use don't work, by called port."""
+    entrance_tests: NotRequired[list[dict[str, Series]]]
+    """The recent rounds of test connections to the proxies by ``HOST:PORT``, if any of them had a fault."""
+    stalls: NotRequired[dict[str, dict[str, int]]]
+    """The recent connections that have opened but carried no data, by called port and caller's address."""
+    undelivered: NotRequired[dict[str, int]]
+    """The recent connections to pods whose kernel didn't confirm a request, by served port."""
+    outcomes: NotRequired[dict[str, Outcomes]]
+    """The called ports with recent failed or slow requests."""
+    avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]
+    """The pods that hang or fail while their siblings work, by served port."""
+    withdrawn: NotRequired[str]
+    """Why this proxy leaves the calls to its siblings, or an empty string."""
+    failing_handshakes: NotRequired[list[str]]
+    """The datacenters on whose path one of several gateways or proxies fails."""
+    trust: NotRequired[Trust]
+
+
+REQUIRED_KEYS = ProxyStatus.__required_keys__
+
+
+def is_failing(outcomes: Outcomes) -> bool:
+    """Return whether so many requests fail that the port counts as broken. Callers' own faults don't count."""
+    return outcomes["failed"] - outcomes.get("by_callers", 0) >= max(MIN_FAILURES, FAILING_SHARE * outcomes["requests"])
+
+
+CANNOT_SIGN = "proxies_cannot_renew"
+TOKEN_REJECTED = "proxies_token_rejected"  # noqa: S105 - the code of a cause
+CONSUL_FAILED = "proxies_consul_failed"
+OBJECT_MISSING = "proxies_object_missing"
+ACCOUNT_REJECTED = "proxies_account_rejected"
+TASK_FAILED = "proxies_task_failed"
+
+MISSING = "is missing or damaged"
+"""The end of the error about one of the proxies' own objects."""
+
+NO_CA = "the datacenter has no mesh CA yet"
+SIGNING_REASONS = (NO_CA, "CA is uninitialized", "CA has not finished initializing", "primary-dc-down")
+"""Parts of the errors of a secondary's servers that have not reached the primary. Consul has no codes for them."""
+
+CONSUL_TASKS = ("consul", "registration")
+
+
+def classify_error(task: str, text: str) -> str:
+    """Return the code of the cause for a task's error."""
+    if text.endswith(MISSING):
+        return OBJECT_MISSING
+    if task in CONSUL_TASKS:
+        if any(reason in text for reason in SIGNING_REASONS):
+            return CANNOT_SIGN
+        return TOKEN_REJECTED if text.startswith("HTTP 403") else CONSUL_FAILED
+    return ACCOUNT_REJECTED if "HTTP 401" in text or "HTTP 403" in text else TASK_FAILED
