@@ -18,7 +18,7 @@ from datapath.access.servers import TOKEN, Consul, wait_for
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.base.consul import AnonymousRequest
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 
 pytestmark = pytest.mark.lab  # for its Consul
 

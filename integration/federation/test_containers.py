@@ -24,7 +24,7 @@ from contracts.consul import ConsulContract
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import versions

@@ -12,7 +12,7 @@ import pytest
 from expose.apps import SERVING, Store
 
 from meshkit.base.kubernetes import is_ready, secret_text
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.clusters.backends.kube import KubeClient
 from meshkit.mesh.consul.names import FUTURE_CERTS, HTTPS_PORT, SERVER_CERT, SERVER_SELECTOR
 from meshkit.mesh.pki.series import Series

@@ -26,10 +26,8 @@ from meshkit.clusters.backends.credentials import (
     read_data,
 )
 from meshkit.clusters.backends.kubeconfig_entries import NO_CONTEXTS_HINT
-from meshkit.clusters.backends.kubeconfig_files import Entry, get_changes, get_paths, merge
+from meshkit.clusters.backends.kubeconfig_files import Entry, get_paths, merge
 from meshkit.clusters.backends.oidc import OidcLogin
-
-__all__ = ["get_changes", "load"]
 
 _HOST = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*\.?|[0-9a-f.]*:[0-9a-f:.]+(%\w+)?")
 

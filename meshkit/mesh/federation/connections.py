@@ -18,7 +18,7 @@ from meshkit.clusters.backends import name_resolution
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.clusters.backends.consul.relayed import RelayedConsul
 from meshkit.clusters.backends.consul.transport import TIMEOUT_S
 from meshkit.clusters.backends.observer import ObserverClient, Response

@@ -20,7 +20,8 @@ from meshkit.base.errors import (
     UnreachableError,
 )
 from meshkit.clusters.backends.base.consul import SnapshotTooLargeError
-from meshkit.clusters.backends.consul import ConsulClient, transport
+from meshkit.clusters.backends.consul import transport
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.mesh.pki import inspect
 
 TOKEN = "canary-of-a-token"

@@ -14,7 +14,7 @@ from fakes.servers import CertificateFiles, api_server, kubeconfig, pod_server, 
 from meshkit.base.errors import ForbiddenError, LostConnectionError, MeshkitError
 from meshkit.base.process import repeats
 from meshkit.clusters.backends.base.kube import Permission, Ref
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.clusters.backends.kube import KubeClient
 from meshkit.clusters.backends.kube_writes import has_content
 from meshkit.lab.traffic.api_path import Relay

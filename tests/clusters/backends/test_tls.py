@@ -16,7 +16,7 @@ from fakes.servers import CertificateFiles, api_server, kubeconfig, status
 from fakes.strict_tls import make_strict
 from meshkit.base.errors import ForbiddenError, UnreachableError, UsageError
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.client import ConsulClient
 from meshkit.clusters.backends.kube import KubeClient
 from meshkit.probes.pod import config, mesh_certificate
 from meshkit.probes.pod.config_maps import ConfigMapClient
