@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import yaml
 
-from meshkit.base.model.observer import NAMESPACE, ON_CALL, TEAM
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.base.model.observer_protocol import NAMESPACE, ON_CALL, TEAM
 
 RBAC = "rbac.authorization.k8s.io"
 

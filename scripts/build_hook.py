@@ -15,7 +15,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT))
 
-from meshkit.clusters.programs import archive  # noqa: E402  # meshkit isn't installed yet
+from meshkit.clusters.programs import zip_archives  # noqa: E402  # meshkit isn't installed yet
 
 TARGET = "meshkit/clusters/programs/libraries.zip"
 HINT = "let pip install the build requirements, without --no-build-isolation"
@@ -27,7 +27,7 @@ class LibrariesHook(BuildHookInterface[BuilderConfig]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Write the copy. Only an editable installation changes the checkout."""
         libraries = [find_library(each) for each in self.metadata.build.requires if "==" in each]
-        content = archive.write(dict(module for library in libraries for module in read_modules(library)))
+        content = zip_archives.write(dict(module for library in libraries for module in read_modules(library)))
         for library in libraries:
             build_data["extra_metadata"][str(find_license(library))] = f"licenses/{library.name}/LICENSE"
         self._folder = tempfile.TemporaryDirectory()

@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from fakes.federation import FakeFederation, officially
+from meshkit.base import redaction
 from meshkit.base.pod import log
 from meshkit.base.process import file_limit, invocation
-from meshkit.base.redaction import messages
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup import archive
 
@@ -95,7 +95,7 @@ def default_selection() -> Iterator[None]:
 @pytest.fixture(autouse=True)
 def no_remembered_secrets() -> None:
     """Keep the secrets of earlier tests, which may be ordinary words, from being redacted in this test."""
-    messages.forget_all()
+    redaction.forget_all()
 
 
 @pytest.fixture(autouse=True)

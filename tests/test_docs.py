@@ -18,7 +18,7 @@ import typer
 from fakes.federation import FakeFederation
 from meshkit.api.exposure_probes import entries
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
-from meshkit.base.platforms.catalog import get_catalog
+from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
 from meshkit.mesh.federation.config_entries.service_intentions import validate_service_name

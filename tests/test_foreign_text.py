@@ -8,7 +8,7 @@ from functools import cache
 import pytest
 
 from hint_commands import ROOT, read_texts
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import redact
 
 SOURCES = sorted((ROOT / "meshkit").rglob("*.py"))
 PROGRAMS = (

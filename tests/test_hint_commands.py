@@ -19,7 +19,7 @@ import yaml
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
 from linux_only import find_lab_tool
 from meshkit.base.errors import UsageError
-from meshkit.base.process import hints, invocation
+from meshkit.base.process import invocation
 from meshkit.diagnosis.trace.engine.cause import PAGE_NAMES
 from test_docs import PAGES, SEPARATORS, parse
 
@@ -34,7 +34,7 @@ WITHOUT_NAMESPACE = re.compile(
 
 
 def _read_all() -> Iterator[tuple[str, str]]:
-    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - {ROOT / "meshkit/base/process/hints.py"}):
+    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - {ROOT / "meshkit/base/process/invocation.py"}):
         yield from ((f"{path.relative_to(ROOT)}:{line}", text) for line, text in read_texts(path))
     with (ROOT / "meshkit/base/platforms/platforms.yaml").open(encoding="utf-8") as file:
         yield from (("platforms.yaml", event.value) for event in yaml.parse(file) if hasattr(event, "value"))
@@ -112,7 +112,7 @@ def test_meshkit_commands_parse_with_options_of_run() -> None:
     """Each command that selects a federation gets --federation, at a place where the parser accepts it."""
     commands = {command for command, (_, text) in _list_commands("meshkit").items() if f": {command}" in text}
     invocation.get().federation = "prod"
-    completed = {command: hints.complete(command) for command in commands}
+    completed = {command: invocation.complete_hint(command) for command in commands}
     accepting = {command for command in commands if not _find_meshkit_problem(f"{command} --federation prod")}
     excepted = re.compile(r"--federation|--help|(federate|render).* -f |^meshkit (demo|deploy|init)\b")
 

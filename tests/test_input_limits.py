@@ -14,7 +14,7 @@ import pytest
 from fakes.federation import described
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files.inputs import GIB, MIB
-from meshkit.clusters.backends.chart_download import check_digest
+from meshkit.clusters.backends.helm_client import check_digest
 from meshkit.deploy import chart_files
 from meshkit.mesh.federation.mesh_yaml.consul_chart import UnusableError, read_chart
 from meshkit.mesh.federation.state.state_directory import State

@@ -18,7 +18,7 @@ from pydantic.fields import FieldInfo
 from typer.testing import CliRunner
 
 from fakes import evidence
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.base.config.schema_base import SchemaModel
 from meshkit.base.errors import PAGES as ERRORS
 from meshkit.cli.app import app
@@ -176,7 +176,7 @@ def _render_keys(model: type[SchemaModel], old: str, *, without: Container[str] 
 def _show_default(key: str, field: FieldInfo) -> str:
     value = field.get_default(call_default_factory=True)
     if key in {"every", "timeout", "resolve_after"}:
-        value = duration.format_duration(float(value))
+        value = units.format_duration(float(value))
     return f"`{str(value).lower() if isinstance(value, bool) else value}`" if value or value is False else ""
 
 

@@ -19,7 +19,7 @@ from ports import reserve_port
 
 from charts import rendering
 from linux_only import require_programs
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import envoy, gateway_refusals
@@ -81,7 +81,7 @@ def start(folder, memory_bytes=4 << 30, image=images.ENVOY, program=None):
     def locate(port):
         return {"address": {"socket_address": {"address": "127.0.0.1", "port_value": port}}}
 
-    values = merge(rendering.meshkit_values("consul"), {"global": {"imageEnvoy": image}})
+    values = merge_values(rendering.meshkit_values("consul"), {"global": {"imageEnvoy": image}})
     manifests = rendering.render("consul", values)
     pod = rendering.find(manifests, "Deployment", "consul-mesh-gateway")["spec"]["template"]["spec"]
     with socket.create_server(("127.0.0.1", 0)) as upstream:

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.clusters.backends.client_protocols import Installation, ReleaseName
 from meshkit.clusters.backends.helm_deployer import HelmDeployer
 from meshkit.deploy import release_values, value_settings
 

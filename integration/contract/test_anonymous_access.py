@@ -17,8 +17,8 @@ import pytest
 from datapath.access.servers import TOKEN, Consul, wait_for
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.consul import AnonymousRequest
-from meshkit.clusters.backends.consul.client import ConsulClient
+from meshkit.clusters.backends.client_protocols import AnonymousRequest
+from meshkit.clusters.backends.consul_client import ConsulClient
 
 pytestmark = pytest.mark.lab  # for its Consul
 

@@ -11,7 +11,7 @@ from lab_clusters import CONSUL_VERSION, Lab, needs
 from contracts.consul import ConsulContract
 from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
 from meshkit.mesh.federation import connections
 from meshkit.mesh.federation.state.state_directory import State

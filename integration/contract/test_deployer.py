@@ -4,9 +4,9 @@ import pytest
 from bench.release_app import create_chart
 
 from contracts.deployer import DeployerContract
-from meshkit.clusters.backends.base.deployer import ReleaseName
+from meshkit.clusters.backends.client_protocols import ReleaseName
 from meshkit.clusters.backends.helm_deployer import HelmDeployer
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 
 
 class TestHelmDeployer(DeployerContract):

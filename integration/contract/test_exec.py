@@ -11,8 +11,8 @@ from lab_clusters import CONSUL_IMAGE, Lab
 
 from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.base.kubernetes import is_ready
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab

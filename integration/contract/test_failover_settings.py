@@ -12,7 +12,7 @@ import local_envoy
 import pytest
 from ports import reserve_port
 
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import failover
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
@@ -67,7 +67,7 @@ def create_target(name, port, services):
             value = patch["Value"]
             for key in reversed(patch["Path"].strip("/").split("/")):
                 value = {key: value}
-            cluster = merge(cluster, value)
+            cluster = merge_values(cluster, value)
     return cluster
 
 

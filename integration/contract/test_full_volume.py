@@ -10,7 +10,7 @@ from datapath.access.servers import Consul, wait_for
 from linux_only import require_root
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.federation_state import FullVolume
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.log import StatusError
 from meshkit.mesh.federation import server_volumes
 
 pytestmark = pytest.mark.lab  # for its Consul

@@ -8,7 +8,7 @@ import pytest
 from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.clusters.backends import gossip
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 
 pytestmark = pytest.mark.lab
 

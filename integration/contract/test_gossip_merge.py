@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.clusters.backends import forward, gossip
+from meshkit.clusters.backends import gossip, pod_channels
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.pki.material import GossipKey
@@ -48,5 +48,5 @@ def test_server_learns_members_from_list(tmp_path: Path) -> None:
         for port in (first, second):
             assert "server.aks" not in log.read_text()
             with socket.create_connection(("127.0.0.1", port)) as connection:
-                members = forward.send_to(connection, members, TIMEOUT_S, until_closed=True).data
+                members = pod_channels.send_to(connection, members, TIMEOUT_S, until_closed=True).data
         wait_until(lambda: "EventMemberJoin: server.aks" in log.read_text(), TIMEOUT_S, "the new member")

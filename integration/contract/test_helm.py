@@ -14,9 +14,9 @@ from lab_clusters import Lab
 
 from contracts.helm import NAME, HelmContract, Probe
 from meshkit.base.kubernetes import REVISION_LABEL
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.helm import HelmClient
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.helm_client import HelmClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 from meshkit.mesh.federation.install import charts
 

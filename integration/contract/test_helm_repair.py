@@ -15,7 +15,7 @@ from lab_clusters import Lab, pod
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import REVISION_LABEL
-from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -11,8 +11,8 @@ from lab_clusters import Lab
 
 from contracts.kube import KubeContract
 from meshkit.base.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 
 pytestmark = pytest.mark.lab
 

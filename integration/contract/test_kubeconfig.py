@@ -21,8 +21,8 @@ import yaml
 from fakes.servers import CertificateFiles
 from fakes.strict_tls import make_strict
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.helm import HelmClient
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.helm_client import HelmClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 
 CANARY = "canary-4711"

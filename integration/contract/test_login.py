@@ -13,8 +13,8 @@ import yaml
 from lab_clusters import Lab
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.clusters.backends.helm import HelmClient
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.helm_client import HelmClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -6,9 +6,9 @@ import pytest
 from urllib3.exceptions import ProtocolError
 
 from meshkit.base.errors import ConflictError, LostConnectionError
-from meshkit.clusters.backends import api_client
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends import api_server
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab
@@ -29,16 +29,16 @@ class Writer:
         return self.kube.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"by": value}})
 
     def lose_next(self, *, arrives, meanwhile=lambda: None):
-        send = api_client.send
+        send = api_server.send_request
 
         def lose(*arguments):
-            self._monkeypatch.setattr(api_client, "send", send)
+            self._monkeypatch.setattr(api_server, "send_request", send)
             if arrives:
                 send(*arguments).read()
             meanwhile()
             raise ProtocolError("Connection aborted.", ConnectionResetError())
 
-        self._monkeypatch.setattr(api_client, "send", lose)
+        self._monkeypatch.setattr(api_server, "send_request", lose)
 
     def read(self):
         found = self.kube.get(self.ref)

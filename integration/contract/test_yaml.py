@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml import loader as yaml_loader
-from meshkit.base.yaml.text import dump_yaml
-from meshkit.clusters.backends.helm import encode_values
+from meshkit.base.yaml import yaml_loader
+from meshkit.base.yaml.yaml_writer import dump_yaml
+from meshkit.clusters.backends.helm_client import encode_values
 from meshkit.lab.toolchain import tool
 from meshkit.mesh.federation.mesh_yaml.build import load
 

@@ -5,8 +5,7 @@ from collections import defaultdict
 from datapath.mesh import CALLER, NAMESPACE, Mesh, create_slice
 from ports import reserve_port
 
-from meshkit.base.model.exposure import Place
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE, Place
 from meshkit.services.exports.pod.documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
 from meshkit.services.exports.pod.merge import merge
 

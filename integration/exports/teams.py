@@ -9,7 +9,7 @@ from expose import apps, databases
 from federation.mesh import wait_for
 from lab_clusters import Lab
 
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.concurrent_calls import call_each
 
 GUIDE = (databases.GUIDES / "service-exports.md").read_text()

@@ -13,7 +13,7 @@ from federation.mesh import wait_for
 from lab_clusters import pod
 from plain import real_servers
 
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 
 pytestmark = pytest.mark.lab
 

@@ -13,8 +13,8 @@ from federation.mesh import wait_for
 from lab_clusters import CUTS_LINKS
 
 from meshkit.base.kubernetes import MANAGED_SELECTOR
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.base.pod.kubernetes import ApiClient
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.exports.pod.inventory import WATCHES
 from meshkit.services.exports.pod.reconciler import Reconciler

@@ -14,7 +14,7 @@ from federation.mesh import wait_for, writes
 from pasting.shell import paste
 from ui.test_lab import read_overview, serve
 
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.lab import toolchain
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, IMPORT_LABEL, SELECTOR
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from lab_clusters import Lab
 
-from meshkit.clusters.backends.base.kube import Permission
+from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.lab import cluster_registry
 from meshkit.mesh.federation.preflight.cluster_facts import get_required_permissions
 

@@ -18,7 +18,7 @@ from typing import Any
 from lab_clusters import Lab
 
 from meshkit.base.errors import DeadlineError
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 
 NAME = "mesh"

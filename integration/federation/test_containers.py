@@ -23,8 +23,8 @@ from testcontainers.core.container import DockerContainer
 from contracts.consul import ConsulContract
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.consul.client import ConsulClient
+from meshkit.clusters.backends.client_protocols import Consul
+from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import versions

@@ -14,8 +14,8 @@ from lab_clusters import pod
 from probes.scraper import Prometheus, start_prometheus
 
 from charts.rendering import CHARTS, find, meshkit_values, render
-from meshkit.base.config.helm_values import merge
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.kube_client import KubeClient
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -45,7 +45,7 @@ def prometheus(mesh: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         "consul": {"gateways": True, "servers": True},
         "thresholds": {"down": "3s", "window": "20s"},
     }
-    values = merge(meshkit_values("mesh-probe"), {"datacenter": name, "monitoring": monitoring})
+    values = merge_values(meshkit_values("mesh-probe"), {"datacenter": name, "monitoring": monitoring})
     rules = find(render("mesh-probe", values), "PrometheusRule", "mesh-probe")["spec"]
     with ExitStack() as stack:
         jobs = []

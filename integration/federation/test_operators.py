@@ -16,8 +16,8 @@ from federation.mesh import NAMESPACE, Mesh, writes
 from lab_clusters import Lab
 
 from fakes import installations
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 
 pytestmark = [pytest.mark.lab, pytest.mark.destroys_federation]

@@ -10,8 +10,8 @@ from lab_clusters import Lab
 
 from meshkit.base.events import Event, Note
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation import connections

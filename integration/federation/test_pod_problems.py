@@ -12,11 +12,11 @@ from lab_clusters import Lab, pod
 
 from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import pods, refused_pods
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters import pod_problems
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.kube import KubeClient
-from meshkit.clusters.pods import PodError, PodWatcher
+from meshkit.clusters.backends.kube_client import KubeClient
+from meshkit.clusters.pod_problems import PodError, PodWatcher
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.federation.pod_rules import CONSUL_PODS
 
@@ -55,7 +55,7 @@ class Place:
 
 @pytest.fixture
 def place(lab: Lab, namespace: Callable[[str], str], monkeypatch: pytest.MonkeyPatch) -> Place:
-    monkeypatch.setattr(pods, "CHECK_S", 0.2)
+    monkeypatch.setattr(pod_problems, "CHECK_S", 0.2)
     context = lab.names[0]
     kube, datacenter = (
         KubeClient(context, str(lab.kubeconfig)),
@@ -85,14 +85,14 @@ def test_quota_is_reported_until_it_is_deleted(place: Place, kind: str) -> None:
     place.wait_for(f"{kind.lower()}/{NAME} can't create pods: exceeded quota: none")
 
     place.kubectl("delete", "resourcequota", "none")
-    refused_pods.retry(place.kube, Ref(kind, NAME, place.namespace), SystemClock().now())
+    pod_problems._retry_workload(place.kube, Ref(kind, NAME, place.namespace), SystemClock().now())
 
     wait_until(lambda: "can't create pods" not in place.watcher.find_problem(), TIMEOUT_S, "the end of the problem")
     assert place.kube.list("Pod", place.namespace)
 
 
 def test_pod_security_stops_waiting(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(refused_pods, "FINAL_S", 0.5)
+    monkeypatch.setattr(pod_problems, "FINAL_S", 0.5)
     place.kubectl("label", "namespace", place.namespace, "pod-security.kubernetes.io/enforce=restricted")
     place.create(create_workload("Deployment"))
 

@@ -17,7 +17,7 @@ from federation.mesh import NAMESPACE, Mesh
 from lab_clusters import Lab
 
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Permission
+from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.lab import command
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.pki import profiles

@@ -12,8 +12,8 @@ import pytest
 from expose.apps import SERVING, Store
 
 from meshkit.base.kubernetes import is_ready, secret_text
-from meshkit.clusters.backends.consul.client import ConsulClient
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.consul_client import ConsulClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.mesh.consul.names import FUTURE_CERTS, HTTPS_PORT, SERVER_CERT, SERVER_SELECTOR
 from meshkit.mesh.pki.series import Series
 from meshkit.services.expose.pod import proxy_names

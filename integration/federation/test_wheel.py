@@ -19,7 +19,7 @@ from lab_clusters import LONGEST_S, PAIR
 
 import image_files
 from meshkit import __version__
-from meshkit.clusters.programs import archive, libraries
+from meshkit.clusters.programs import pod_program, zip_archives
 
 pytestmark = pytest.mark.slow
 
@@ -115,7 +115,7 @@ def test_wheel_has_libraries_for_pods_with_licenses(installation: Installation) 
     licenses = installation.package.parent.glob("meshkit-*.dist-info/extra_metadata/licenses/*/LICENSE")
 
     packed = (installation.package / "clusters/programs/libraries.zip").read_bytes()
-    assert archive.read(packed) == libraries.read_files()
+    assert zip_archives.read(packed) == pod_program.read_library_files()
     assert {path.parent.name for path in licenses} >= {"dnspython", "h2", "hpack", "hyperframe"}
 
 

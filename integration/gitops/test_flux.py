@@ -19,7 +19,7 @@ from gitops.flux_repository import FluxRepository
 from gitops.notes_app import PICTURE, Notes
 from lab_clusters import Lab
 
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.lab import toolchain
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -14,7 +14,7 @@ import pytest
 import yaml
 from hashicorp.pair import NAMESPACE, PRIMARY, SECONDARY, Official
 
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 
 pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
@@ -33,7 +33,7 @@ def describe(official: Official, tmp_path: Path) -> Iterator[Describe]:
     def write(datacenter: str, values: dict[str, Any]) -> str:
         file = tmp_path / "mesh.yaml"
         file.write_text(
-            yaml.safe_dump(merge(official.description({}), {"datacenters": {datacenter: {"values": values}}}))
+            yaml.safe_dump(merge_values(official.description({}), {"datacenters": {datacenter: {"values": values}}}))
         )
         return str(file)
 

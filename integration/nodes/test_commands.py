@@ -17,7 +17,7 @@ from pasting import shell
 from hint_commands import find_commands
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.silent_nodes import get_zone
+from meshkit.clusters.node_states import get_zone
 
 pytestmark = pytest.mark.lab
 

@@ -4,8 +4,8 @@ import pytest
 import roles
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.model.observer import NAMESPACE
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.base.model.observer_protocol import NAMESPACE
+from meshkit.clusters.backends.kube_client import KubeClient
 
 pytestmark = pytest.mark.lab
 

@@ -11,11 +11,11 @@ from lab_clusters import web
 from observer.world import TEAMS
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.model.observer import NAME, NAMESPACE, ON_CALL, PORT, TEAM, Request
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Permission, Ref
-from meshkit.clusters.backends.kube import KubeClient
-from meshkit.clusters.backends.observer import NotRelayedError
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE, ON_CALL, PORT, TEAM, Request
+from meshkit.clusters.backends.client_protocols import Permission, Ref
+from meshkit.clusters.backends.kube_client import KubeClient
+from meshkit.clusters.backends.observer_client import NotRelayedError
 from meshkit.mesh.consul import envoy
 from meshkit.mesh.consul.names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, PROXY

@@ -12,8 +12,8 @@ from federation.mesh import wait_for
 from lab_clusters import Lab, service, web
 
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.kube import KubeClient
-from meshkit.clusters.backends.observer import ObserverClient
+from meshkit.clusters.backends.kube_client import KubeClient
+from meshkit.clusters.backends.observer_client import ObserverClient
 from meshkit.lab import toolchain
 
 GUIDE = (Path(__file__).parents[2] / "docs/guides/on-call.md").read_text()

@@ -12,7 +12,7 @@ from typing import Any
 
 from lab_clusters import CONSUL_IMAGE
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 INJECTOR = "consul-connect-injector"
 LABELS = {"app": "consul", "component": "connect-injector", "release": "consul"}

@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from fakes.reconcile import reconcile
 from fakes.wan import Store
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.federation.charts.official import resources
 
 TURN_S = 0.1

@@ -16,10 +16,10 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError
 from meshkit.base.model.federation import OFFICIAL_CHART, Datacenter
 from meshkit.base.model.federation_state import ServiceFailover
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.helm import HelmClient
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.helm_client import HelmClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import config_entries

@@ -12,7 +12,7 @@ import pytest
 from outages.server_program import STATE, Handler
 
 from linux_only import require_programs
-from meshkit.base.pod.client import request
+from meshkit.base.pod.pod_http import request
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.pod.outages.messages import Sender
 

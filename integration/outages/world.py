@@ -12,9 +12,9 @@ from tracing.processes import program_at
 
 from meshkit import Fleet
 from meshkit.base.errors import DeadlineError
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import cluster_registry, command
 
 SHOP = "outages"

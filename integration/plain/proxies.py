@@ -7,7 +7,7 @@ import uuid
 
 from plain.world import RESTRICTED, SPACE, THERE, World, container
 
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import images
 
 PORT, HOST = 15_001, "shop.example.test"

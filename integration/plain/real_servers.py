@@ -16,7 +16,7 @@ from plain.world import HERE, NUMBERS, SPACE, World, wait
 from protocols.servers import find_postgres_program
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import images, toolchain
 
 HOST = "shop.example.test"

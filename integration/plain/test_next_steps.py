@@ -10,7 +10,7 @@ from plain.faults import url
 from plain.server_cases import nginx, web
 from plain.world import HERE, SPACE, THERE, container, wait
 
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 pytestmark = pytest.mark.lab
 with_real_programs = pytest.mark.usefixtures("real_programs")

@@ -15,8 +15,8 @@ from pasting import shell
 from plain import application
 
 from meshkit.base.kubernetes import is_ready
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import cluster_registry, images, network, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until

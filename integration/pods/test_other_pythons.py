@@ -15,7 +15,7 @@ import conda_programs
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.programs import archive
+from meshkit.clusters.programs import zip_archives
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
@@ -38,7 +38,7 @@ PROGRAMS = (
 PACK = """
 import json, pathlib, sys
 sys.path.insert(0, sys.argv[1])
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.programs.pod_program import Program
 for fields in json.loads(sys.argv[2]):
     program = Program(**fields)
     pathlib.Path(f"{program.name}.zip").write_bytes(program.archive)
@@ -87,5 +87,5 @@ def test_other_python_packs_same_programs_and_runs_agent(python: Path, sources: 
 
     assert digests.split() == [program.digest for program in PROGRAMS]
     for program in PROGRAMS:
-        assert archive.read((tmp_path / f"{program.name}.zip").read_bytes()) == archive.read(program.archive)
+        assert zip_archives.read((tmp_path / f"{program.name}.zip").read_bytes()) == zip_archives.read(program.archive)
     assert "usage: agent serve" in run(python, "-IS", "agent.zip", "serve", "--help", cwd=tmp_path)

@@ -9,7 +9,7 @@ import pytest
 from federation.mesh import NAMESPACE, Mesh
 
 from charts.rendering import schedule_values
-from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.lab import toolchain
 from meshkit.probes.control import agent_program, schedule_release
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE

@@ -16,7 +16,7 @@ from urllib.parse import quote
 import yaml
 from federation.mesh import NAMESPACE, Mesh
 
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 

@@ -17,7 +17,7 @@ from lab_clusters import CUTS_LINKS, LONGEST_S, Lab
 
 from meshkit import BandwidthReport, Event, Fleet
 from meshkit.base.events import Finished, Started
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until

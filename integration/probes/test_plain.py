@@ -17,7 +17,7 @@ from lab_clusters import CUTS_LINKS, DELAY_S, LONGEST_S, Lab
 from ui.page import is_down, show
 
 from meshkit import Fleet
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.plain.temporary_agents import DEADLINE_S

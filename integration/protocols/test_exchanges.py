@@ -11,9 +11,9 @@ from protocols import servers
 from protocols.servers import USER, try_client
 
 from fakes.servers import CertificateFiles
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.blocking import Conversation, listen
-from meshkit.base.protocols.steps import Hello, Inbox
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.conversations import Conversation, listen
+from meshkit.base.protocols.exchange_steps import Hello, Inbox
 
 PUBLIC_KEY = "B" * 42 + "A"
 
@@ -25,7 +25,7 @@ def ask(protocol, port, **hello):
     with ExitStack() as stack:
         connection = stack.enter_context(socket.create_connection((HOST, port)))
         talk = Conversation(connection, WAIT_S, lambda plain: stack.enter_context(context.wrap_socket(plain)))
-        return talk.run(catalog.start(protocol, Hello(authority=HOST, **hello), Inbox()))
+        return talk.run(protocol_catalog.start(protocol, Hello(authority=HOST, **hello), Inbox()))
 
 
 def interrupt(port):
@@ -56,7 +56,7 @@ def test_mariadb_counts_no_exchange_against_address(mariadb, login):
 
 
 def test_mariadb_that_blocks_address_is_refusal(mariadb):
-    assert catalog.recognize(interrupt(mariadb.port)) == "mysql"
+    assert protocol_catalog.recognize(interrupt(mariadb.port)) == "mysql"
     for _ in range(100):
         interrupt(mariadb.port)
     wait_for(lambda: mariadb.count_interrupted() >= 100, "the block")

@@ -7,7 +7,7 @@ from pathlib import Path
 from bench import release_app
 from lab_clusters import Lab
 
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 
 
 @dataclass(frozen=True)
@@ -20,7 +20,7 @@ class Shop:
 
     def write(self, version, *others, values=None, **keys):
         """Write app.yaml with more keys for the release, and other releases. Return the arguments that deploy it."""
-        values = merge(release_app.create_values(version, status=500 if version == "bad" else 200), values or {})
+        values = merge_values(release_app.create_values(version, status=500 if version == "bad" else 200), values or {})
         releases = [{"name": "backend", "chart": "backend", "values": values, **keys}, *others]
         app = {"clusters": self.lab.names, "namespace": self.namespace, "releases": releases}
         (self.folder / "app.yaml").write_text(json.dumps(app))

@@ -12,8 +12,8 @@ from lab_clusters import CONSUL_IMAGE
 
 import released
 from contracts.release_data import CLAIM, NAME, ReleaseData, create_objects, encode
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.deploy import records
 from meshkit.deploy.revisions import Revisions
 from meshkit.lab.waiting import wait_until

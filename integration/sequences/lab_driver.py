@@ -11,8 +11,8 @@ from sequences.manifests import CALLER
 from sequences.teams import BYSTANDER, get_exposed_name
 
 from meshkit.base.kubernetes import get_name, is_ready
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

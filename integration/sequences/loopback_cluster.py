@@ -11,7 +11,7 @@ from sequences.server_program import Server
 from fakes.objects import matches
 from meshkit.base.kubernetes import is_selected
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose.pod.proxy_names import SERVICE_LABEL
 
 _addresses = itertools.count(int(IPv4Address("127.1.0.0")) + secrets.randbelow(250 << 16))

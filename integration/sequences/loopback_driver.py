@@ -20,10 +20,9 @@ from sequences.steps import NAMES
 from sequences.teams import BYSTANDER, get_exposed_name
 
 from fakes.exports import CONFIG, FakeApi
-from meshkit.base.model.exposure import ExposedPort, Place, ProxySettings, Source
+from meshkit.base.model.exposure import SHARED_NAMESPACE, ExposedPort, Place, ProxySettings, Source
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.exports.pod.inventory import WATCHES
 from meshkit.services.exports.pod.reconciler import Reconciler
 from meshkit.services.expose import exposures, proxy_config, proxy_ports

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from sequences import teams
 
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.mesh.consul.images import PYTHON
 

@@ -19,7 +19,7 @@ from cryptography.x509.oid import NameOID
 from tracing.workload import ENVOY_IMAGE, NAMESPACE, PORT, SIDECAR_PORT
 from tracing.world import SETTLED_S, World
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.lab.waiting import wait_until
 
 NAME = "impostor"

@@ -15,8 +15,8 @@ from tracing.processes import envoy_of, find_network, frozen, list_processes, pr
 from tracing.workload import NAMESPACE, SIDECAR_PORT, Workload
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.protocols import http1
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.protocols import http1_parser
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
@@ -156,7 +156,7 @@ class World:
         kube = self.context.kube[self.source.datacenter]
         with suppress(MeshkitError, OSError):  # its pod or its Envoy is down
             reply = kube.loopback_send(self.source.name, NAMESPACE, 9000, REQUEST, ANSWERED_S)
-            return http1.parse_status(reply.data) == OK
+            return http1_parser.parse_status(reply.data) == OK
         return False
 
     def wait_for(self, condition: Callable[[], bool], what: str) -> None:

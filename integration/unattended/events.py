@@ -14,7 +14,7 @@ from unattended import objects, renewals
 from unattended.world import NAMESPACES, SIDES, get_local_route, get_other
 
 from meshkit.base.kubernetes import load_balancer_address
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import command, network
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from unattended.plan import describe
 from unattended.world import SIDES, get_local_route
 
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 
 INTERRUPTED = "the step was interrupted"
 POLL_S = 3

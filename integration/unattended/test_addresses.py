@@ -8,7 +8,7 @@ import pytest
 from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 
 from meshkit.base.kubernetes import load_balancer_address
-from meshkit.base.pod.gateways import CONFIG_MAP, get_addresses
+from meshkit.base.pod.keeper_addresses import CONFIG_MAP, get_addresses
 from meshkit.lab import cluster_registry, command, network, toolchain
 from meshkit.mesh.consul.names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
 from released import COMMITS, extract
@@ -27,7 +27,7 @@ import json, sys
 sys.path.insert(0, "/keeper/keeper.zip")
 from meshkit.mesh.keeper.pod import settings
 from meshkit.mesh.keeper.pod.gateway.tasks import TOKEN_FILE
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.log import ProgramError
 name, *request = json.loads(sys.argv[1])
 try:
     print(json.dumps(settings.Settings(name, "", "").create_consul_client(TOKEN_FILE).request(*request)))

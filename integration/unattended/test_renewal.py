@@ -10,8 +10,8 @@ from gitops.test_federate import AWAITED, sync_tree
 from unattended.server_certificates import read_served, shorten
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.mesh.consul import names
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -15,9 +15,9 @@ from verdict.shop import Shop
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import has_condition
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import api, cluster_registry
 
 UNAVAILABLE = (MeshkitError, OSError, HTTPException, AssertionError)

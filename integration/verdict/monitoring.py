@@ -15,7 +15,7 @@ from lab_clusters import pod
 
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit.base.events import ignore
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import images
 
 IMAGE = "meshkit.local/prometheus:1"

@@ -9,7 +9,7 @@ from typing import Any
 
 from meshkit.api import federations
 from meshkit.api.operation_results import Result
-from meshkit.base.config.problem import Problem
+from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.files import spool
@@ -17,7 +17,7 @@ from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import ComparedFact, StepResult
 from meshkit.base.model.federation import LIGHT_CHART, Federation
-from meshkit.clusters import clients, contexts, deletion_plans
+from meshkit.clusters import clients, context_names, deletion_plans
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.federation import lock, runner, shared_state
 from meshkit.mesh.federation.backup import create
@@ -60,7 +60,7 @@ def adopt(  # noqa: PLR0913 - the options of the command
     dry_run: bool,
 ) -> Result | None:
     """Compare the installations, ask for confirmation and adopt them. A dry run only calls ``show``."""
-    named = [contexts.find_context(cluster) for cluster in clusters]
+    named = [context_names.find_context(cluster) for cluster in clusters]
     if len(named) < MIN_CLUSTERS or len(set(named)) < len(named):
         raise UsageError(
             "--adopt needs at least two different contexts", hint="pass the contexts: meshkit federate --adopt aks eks"

@@ -14,9 +14,9 @@ from meshkit.base.events import Note
 from meshkit.base.files.spool import split
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters import deletion_plans, lost_clusters
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters import clients, deletion_plans
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
+from meshkit.clusters.context_names import find_context
 from meshkit.mesh.federation import lock, runner, shared_state, state_refresh
 from meshkit.mesh.federation.backup import verification
 from meshkit.mesh.federation.backup.archive import Backup
@@ -244,7 +244,7 @@ def _find_datacenter(federation: Federation, backup: Backup, name: str) -> Datac
 def _require_lost(federation: Federation, name: str, context: str) -> None:
     """Raise UsageError if the old cluster still responds, because two clusters can't be the same datacenter."""
     old = federation.contexts.get(name, context)
-    if old == context or lost_clusters.is_lost(old):  # an interrupted run may have begun to use the new cluster
+    if old == context or clients.is_cluster_lost(old):  # an interrupted run may have begun to use the new cluster
         return
     raise UsageError(
         f"can't recover datacenter {name}: its cluster {old} still responds",

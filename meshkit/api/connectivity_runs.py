@@ -29,7 +29,7 @@ from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Event, Finished, Note, Observer, Progress, Started, TaskFailed
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.clusters.lease import Lease
 from meshkit.diagnosis.connectivity.results import ConnectivityReport, Outcome
 from meshkit.diagnosis.connectivity.scratch import NAMESPACE
@@ -83,7 +83,7 @@ class Recorder:
             outcome = _convert_error(error)
         seconds = round(time.monotonic() - began, 3)
         evidence = {**outcome.evidence, "messages": notes}
-        hint = hints.complete(_choose_hint(key, outcome))
+        hint = invocation.complete_hint(_choose_hint(key, outcome))
         self.outcomes[key] = replace(outcome, **key._asdict(), seconds=seconds, hint=hint, evidence=evidence)
         self._observe(
             Finished(key.step, seconds, scope) if outcome.passed else TaskFailed(key.step, "did not pass", scope)

@@ -19,10 +19,9 @@ from pathlib import Path
 from meshkit.api import rotations
 from meshkit.api.operation_results import Result
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.model.changes import Change, DatacenterUpgrade, StepResult, UpgradeTarget
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, DatacenterUpgrade, Deletion, StepResult, UpgradeTarget
 from meshkit.clusters import deletion_plans
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.deploy import chart_files
 from meshkit.mesh.consul import vulnerabilities
 from meshkit.mesh.federation import lock, node_loss

@@ -23,9 +23,9 @@ from meshkit.api import installed_releases
 from meshkit.api.release_access import Access, ReleaseChoice
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Finished, Note, Started
-from meshkit.base.model.deletions import Approvals
+from meshkit.base.model.changes import Approvals
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import app_yaml, release_charts, release_values, value_settings
 from meshkit.deploy.app_yaml import App

@@ -12,8 +12,7 @@ from meshkit.api.demo import digits
 from meshkit.api.infrastructure import ProvisionResult
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.base.model.changes import Approvals, Change, Deletion
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context

@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.protected_objects import is_own_secret

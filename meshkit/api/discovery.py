@@ -11,13 +11,13 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Progress
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE
 from meshkit.base.model.federation_state import Candidate
-from meshkit.clusters import clients, cluster_tags, selection
+from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import inventory, lookup
 from meshkit.mesh.federation.mesh_yaml import consul_chart
 
-TIMEOUT_S = selection.TIMEOUT_S
+TIMEOUT_S = cluster_selection.TIMEOUT_S
 
 
 def find_contexts(caller: Caller, selectors: Sequence[str], name: str, options: Mapping[str, Any]) -> list[str]:
@@ -61,7 +61,7 @@ def find_candidates(
     for the default.
     """
     wanted = tags.parse_selectors(selectors)
-    bare = cluster_tags.list_candidates()
+    bare = cluster_selection.list_candidates()
     caller.observe(Progress("discover", f"connecting to {len(bare)} clusters"))
     found = inventory.Inventory(clients.open_unasked, SystemClock(), namespace, timeout_s, chart).take(bare)
     return tuple(each for each in found if tags.has_tags(each.tags, wanted) or (each.error and wanted))

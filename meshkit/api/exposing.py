@@ -21,8 +21,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Note, ignore
 from meshkit.base.model.exposure import DEFAULT, ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Federation
-from meshkit.clusters import selection
-from meshkit.clusters.steps import Step
+from meshkit.clusters import cluster_selection
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
@@ -234,7 +234,9 @@ def _store(context: Context, required: Collection[Place], *, dry_run: bool) -> R
 
 def find_tagged(caller: Caller, context: Context, selectors: Sequence[str]) -> list[str]:
     """Return the datacenters with these tags."""
-    found = discovery.find_candidates(caller, selectors, context.federation.primary.namespace, selection.TIMEOUT_S)
+    found = discovery.find_candidates(
+        caller, selectors, context.federation.primary.namespace, cluster_selection.TIMEOUT_S
+    )
     contexts = {each.context for each in found if tags.has_tags(each.tags, tags.parse_selectors(selectors))}
     names = [dc.name for dc in context.clusters if dc.context in contexts]
     caller.say(f"datacenters with {','.join(selectors)}: {', '.join(names) or 'none'}")

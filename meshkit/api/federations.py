@@ -22,14 +22,12 @@ from meshkit.api.operation_results import Result
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
 from meshkit.base.kubernetes import create_namespace
-from meshkit.base.model.changes import Change, StepResult
-from meshkit.base.model.deletions import Deletion
-from meshkit.base.model.exposure import Exposure
+from meshkit.base.model.changes import Change, Deletion, StepResult
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.concurrent_calls import call_together
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.checks import check
 from meshkit.mesh.checks.anonymous_access import CHECKS, Answer, TestedState

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 from meshkit.api.mesh import Mesh, Timing
 from meshkit.api.python_arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Event, ignore
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
@@ -87,7 +87,7 @@ class Fleet:
         if state and Path(state).is_file():
             raise UsageError(f"state_dir {state} is a file", hint="pass the path of a directory")
         settings = Invocation(config, state, can_prompt=False)
-        timeout_s = duration.parse_timeout(timeout)
+        timeout_s = units.parse_timeout(timeout)
         self._attend: Callable[[], AbstractContextManager[Caller]] = lambda: attend(
             settings, observe or ignore, confirm, as_bytes(ca_passphrase), timeout_s
         )
@@ -104,7 +104,7 @@ class Fleet:
         from meshkit.mesh.federation.desired import inventory
 
         with self._attend() as caller:
-            found = discovery.find_candidates(caller, as_pairs(tags), namespace, duration.parse_timeout(timeout))
+            found = discovery.find_candidates(caller, as_pairs(tags), namespace, units.parse_timeout(timeout))
         return inventory.exclude_duplicates(found)
 
     def provision(

@@ -17,7 +17,7 @@ from meshkit.api.operation_results import CheckReport
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import FederationState, ProgramState
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all, call_together
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.diagnosis.health import reader

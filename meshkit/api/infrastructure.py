@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from meshkit.base.errors import UsageError
-from meshkit.base.model.changes import Change, ProvisionedCluster
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion, ProvisionedCluster
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import lookup

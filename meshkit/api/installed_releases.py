@@ -11,7 +11,7 @@ from meshkit.api.release_access import Access, ReleaseChoice
 from meshkit.base import denials
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.clusters import clients
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from meshkit.api.python_arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.base import denials
-from meshkit.base.config.duration import parse_option
+from meshkit.base.config.units import parse_duration_option
 from meshkit.base.model.exposure import ExposeRequest, Jwt
 from meshkit.base.model.federation_state import FederationState
 from meshkit.mesh.consul.config_entries import Action, Intention
 
 if TYPE_CHECKING:
     from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
-    from meshkit.clusters.steps import Step
+    from meshkit.clusters.procedures import Step
     from meshkit.diagnosis.connectivity.results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
@@ -223,7 +223,7 @@ class Mesh:
         from meshkit.api import traffic_queries
         from meshkit.services.expose.prices import load
 
-        window_s = parse_option("--for", duration, traffic_queries.MIN_WINDOW_S, traffic_queries.MAX_WINDOW_S)
+        window_s = parse_duration_option("--for", duration, traffic_queries.MIN_WINDOW_S, traffic_queries.MAX_WINDOW_S)
         with self._read(partial=True) as (caller, context):
             known = load(context.federation, os.fspath(price_file), as_pairs(prices))
             return traffic_queries.measure(caller, context, service, window_s, known)
@@ -379,7 +379,7 @@ class Mesh:
         from meshkit.probes.control import results
         from meshkit.probes.evaluation.slo import parse_objective
 
-        since_s = parse_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
+        since_s = parse_duration_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
         conditions = probe_runs.parse_conditions(as_texts(expect))
         percent = parse_objective(slo)
         with denials.explain(), self._connect() as (_, context):  # the markers have all that this needs

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.model.changes import READ_ONLY, Change, DatacenterUpgrade, StepResult
 from meshkit.base.model.federation import Federation
-from meshkit.base.model.federation_state import CheckResult, ListedProblem
-from meshkit.base.model.renewal import Deadline
+from meshkit.base.model.federation_state import CheckResult, Deadline, ListedProblem
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.issues import DoctorReport, Issue

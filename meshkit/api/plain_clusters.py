@@ -7,12 +7,12 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.base.config import names
+from meshkit.base.config import datacenter_names
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
-from meshkit.clusters import clients, selection
+from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import discover
@@ -80,7 +80,7 @@ class ClusterChoice:
 
     def connect(self, caller: Caller, namespace: str) -> Connected:
         """Connect to the clusters, with a default namespace. Raise MeshkitError if no cluster is reachable."""
-        found = selection.select(self.contexts, self.tags, namespace=self.namespace or namespace)
+        found = cluster_selection.select(self.contexts, self.tags, namespace=self.namespace or namespace)
         for line in found.describe_skipped():
             caller.say(line)
         if not found.clusters:
@@ -94,7 +94,7 @@ class ClusterChoice:
         found = self.connect(caller, SCHEDULE_NAMESPACE)
         stored, _ = found.session.try_each(lambda cluster: agent_reader.read_name(found.session, cluster))
         renamed = tuple(replace(each, name=stored.get(each.name) or each.name) for each in found.clusters)
-        if len({each.name for each in renamed if names.is_valid(each.name)}) < len(renamed):
+        if len({each.name for each in renamed if datacenter_names.is_valid(each.name)}) < len(renamed):
             return found
         return Connected(_open(caller, [c for c in renamed if c.name not in found.errors]), renamed, found.errors)
 

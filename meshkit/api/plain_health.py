@@ -5,7 +5,7 @@ from __future__ import annotations
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation_state import FederationState
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.health import reader
 from meshkit.diagnosis.health.evaluator import evaluate

@@ -14,7 +14,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Finished, Started
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import AnySession
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.cluster_features import read_features

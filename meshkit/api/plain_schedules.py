@@ -10,10 +10,10 @@ from functools import partial
 
 from meshkit.api import probe_runs, probe_schedules
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.base.config.duration import parse_option
+from meshkit.base.config.units import parse_duration_option
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Note, Started
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_each
@@ -172,7 +172,7 @@ def send_test(caller: Caller, choice: ClusterChoice) -> tuple[str, ...]:
 
 def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expect: Sequence[str] = ()) -> ProbeReport:
     """Return the results that are newer than the duration ``since``, also those of a deleted schedule."""
-    since_s = parse_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
+    since_s = parse_duration_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
     conditions = probe_runs.parse_conditions(expect)
     found = choice.connect_to_agents(caller)
     session = found.session

@@ -12,7 +12,7 @@ from meshkit.api.exposure_probes import single_runs
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
 from meshkit.base.model.federation import Federation
-from meshkit.base.platforms.nat import get_nat
+from meshkit.base.platforms.nat_ports import get_nat
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.lookup import FederationChoice

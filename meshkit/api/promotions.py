@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import lock, node_loss, runner
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.backup.create import STEP_WITHOUT_PRUNING

@@ -17,12 +17,11 @@ from meshkit.api.deprovisioning import Removal
 from meshkit.api.infrastructure import ProvisionResult
 from meshkit.api.release_access import ReleaseChoice
 from meshkit.base.errors import UsageError
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import format_deletions
+from meshkit.base.model.changes import Change, format_deletions
 from meshkit.base.model.exposure import NONE
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import clients
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.deploy import app_yaml
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import defaults, desired_state

@@ -9,13 +9,12 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Event, Observer, Progress, complete_note
-from meshkit.base.process import hints, invocation
+from meshkit.base.files.inputs import read_passphrase
+from meshkit.base.process import invocation
 from meshkit.base.process.invocation import Invocation
-from meshkit.base.redaction.control_characters import escape_controls
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import escape_controls, redact
 from meshkit.mesh.federation.caller import Caller
 
 
@@ -61,9 +60,9 @@ def _prepare(error: MeshkitError) -> None:
     """Put the hint into an error's traceback, and keep the exceptions of libraries out, which can quote secrets."""
     error.__cause__ = error.__context__ = None
     error.text = _clean(error.text)
-    error.hint = _clean(hints.complete(error.hint))
+    error.hint = _clean(invocation.complete_hint(error.hint))
     error.args = (error.text,)
-    notes = [error.detail, *map(hints.complete, getattr(error, "__notes__", ()))]
+    notes = [error.detail, *map(invocation.complete_hint, getattr(error, "__notes__", ()))]
     if isinstance(error, CombinedError):
         for part in error.errors:
             _prepare(part)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
-from meshkit.clusters import clients, selection
+from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.deploy import routed_services
@@ -50,7 +50,7 @@ class Access:
         """Connect to the selected clusters. After ``open_mesh``, the names of datacenters select them too."""
         aliases = self._link.context.federation.contexts if self._link else {}
         words = [aliases.get(word) or word for word in self.choice.contexts]
-        found = selection.select(words, self.choice.tags, namespace=self.choice.namespace or "default")
+        found = cluster_selection.select(words, self.choice.tags, namespace=self.choice.namespace or "default")
         return Candidates(clients.connect(found.clusters, self._caller.observe, self._caller.timeout_s), found, aliases)
 
     def open_mesh(self, name: str = "") -> MeshLink:

@@ -8,19 +8,19 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from meshkit.base.config import file, tags
-from meshkit.base.config.names import datacenter_name
+from meshkit.base.config import config_files, tags
+from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.config.tags import has_tags, parse_selectors
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Note
-from meshkit.base.redaction.messages import redact
-from meshkit.base.yaml.text import dump_yaml
-from meshkit.clusters import clients, selection
-from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.base.redaction import redact
+from meshkit.base.yaml.yaml_writer import dump_yaml
+from meshkit.clusters import clients, cluster_selection
+from meshkit.clusters.backends.client_protocols import Installation, ReleaseName
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
 from meshkit.deploy import app_yaml, placement, preview, release_charts, release_values
 from meshkit.deploy.app_yaml import App
@@ -90,7 +90,7 @@ def _find_clusters(caller: Caller, app: App) -> Candidates:
     named = dict.fromkeys(listed_in_app or [*contexts, *own])
     known = {name: PlainCluster(datacenter_name(name), name, tags=own.get(name, {})) for name in named}
     if listed := [name for name in named if name in contexts]:
-        read = selection.select(listed if app.contexts else ())
+        read = cluster_selection.select(listed if app.contexts else ())
         known |= {each.context: each for each in (*read.clusters, *(one.cluster for one in read.unreachable))}
         for each in read.unreachable:
             caller.observe(Note("unreachable, so only its tags in tags.yaml apply", each.cluster.name))
@@ -108,7 +108,9 @@ def _find_clusters(caller: Caller, app: App) -> Candidates:
         observe=caller.observe,
         timeout_s=caller.timeout_s,
     )
-    return Candidates(session, selection.Selection(clusters), {each.name: each.context for each in known.values()})
+    return Candidates(
+        session, cluster_selection.Selection(clusters), {each.name: each.context for each in known.values()}
+    )
 
 
 def _place(caller: Caller, release: Release, found: Candidates) -> list[PlainCluster]:
@@ -146,5 +148,5 @@ def _get_source(release: Release, chart: ChartArchive) -> ChartSource:
 def is_app_file(path: str) -> bool:
     """Return whether a regular file is an app.yaml rather than a mesh.yaml. Raise UsageError if it can be neither."""
     with suppress(OSError):
-        return Path(path).is_file() and file.is_app_yaml(file.read(path, EITHER_HINT)[1].data)
+        return Path(path).is_file() and config_files.is_app_yaml(config_files.read(path, EITHER_HINT)[1].data)
     return False

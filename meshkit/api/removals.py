@@ -19,12 +19,11 @@ from meshkit.api import exposing, rotations
 from meshkit.api.operation_results import Result
 from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.base.events import Message, Note
-from meshkit.base.model.changes import Change, StepResult
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion, StepResult
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients, deletion_plans
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.federation import lock, primary_guards, runner, shared_state
 from meshkit.mesh.federation.caller import Caller, Confirm
 from meshkit.mesh.federation.context import Context

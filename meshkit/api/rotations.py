@@ -7,11 +7,11 @@ from collections.abc import Collection, Sequence
 from meshkit.api.operation_results import IncompleteError, Result
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
-from meshkit.base.model import observer
+from meshkit.base.model import observer_protocol
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import lock, manifests, node_loss, runner
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.caller import Caller
@@ -71,7 +71,7 @@ def _includes_other_tokens(context: Context, names: Collection[str]) -> bool:
 def _list_derived_tokens(context: Context) -> list[str]:
     identities = [get_identity(place) for place in find_places(context.federation.all_exposures)]
     if context.federation.observer:
-        identities.append(observer.NAME)
+        identities.append(observer_protocol.NAME)
     return [credentials.derive_token(context, identity) for identity in identities]
 
 

@@ -18,11 +18,10 @@ from functools import partial
 from typing import NamedTuple, NoReturn
 
 from meshkit.base import denials
-from meshkit.base.config.duration import format_duration, parse_option
+from meshkit.base.config.units import format_duration, parse_duration_option
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.exposure import Exposure, Place, split_all
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure, Place, split_all
 from meshkit.base.model.federation import Federation
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
@@ -129,7 +128,7 @@ CATCH_UP_S = 120.0
 
 def parse_since(since: str | float) -> float:
     """Return the value of ``--since`` in seconds."""
-    return parse_option("--since", since, MIN_SINCE_S, MAX_SINCE_S)
+    return parse_duration_option("--since", since, MIN_SINCE_S, MAX_SINCE_S)
 
 
 def read_requests(context: Context, service: str, since_s: float) -> RequestReport:

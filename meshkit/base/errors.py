@@ -5,7 +5,7 @@ A subclass exists only where a caller handles it differently. Messages start in 
 
 from __future__ import annotations
 
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import redact
 
 PULL_CHART = "helm pull consul --repo https://helm.releases.hashicorp.com --version VERSION"
 """A command that downloads the official chart."""

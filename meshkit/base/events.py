@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import cast
 
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 
 
 class _Printable:
@@ -118,4 +118,4 @@ def _duration(seconds: float | None) -> str:
 
 def complete_note(event: Event) -> Event:
     """Return an event whose suggested commands have the options of this run."""
-    return replace(event, text=hints.complete(event.text)) if isinstance(event, Note) else event
+    return replace(event, text=invocation.complete_hint(event.text)) if isinstance(event, Note) else event

@@ -1,4 +1,8 @@
-"""Read values from Kubernetes objects."""
+"""Read and compare Kubernetes objects and Helm values, which are plain JSON everywhere in meshkit.
+
+API servers leave out empty fields, so these functions accept a missing status, label or list. Programs in pods
+contain this module, so it imports only the standard library.
+"""
 
 from __future__ import annotations
 
@@ -164,3 +168,12 @@ def find_difference(wanted: Any, found: Any, path: str = "") -> str:
         inner = (find_difference(mine, theirs, f"{path}.{number}") for number, (mine, theirs) in enumerate(pairs))
         return next(filter(None, inner), "")
     return path.lstrip(".") if wanted or found else ""
+
+
+def merge_values(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge ``over`` into ``base`` as Helm does: merge mappings and replace other values."""
+    merged = dict(base)
+    for key, value in over.items():
+        below = merged.get(key)
+        merged[key] = merge_values(below, value) if isinstance(below, Mapping) and isinstance(value, Mapping) else value
+    return merged

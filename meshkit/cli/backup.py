@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli import console
 from meshkit.cli.command_classes import App, DefaultGroup
 from meshkit.cli.shared_options import BackupPassphraseFile, ExistingFederation, Output

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation
 from meshkit.cli.terminal import ask_passphrase

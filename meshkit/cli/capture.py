@@ -109,10 +109,10 @@ def capture(
       meshkit capture --read aks.pcap --details
     """
     _check(options)
-    from meshkit.base.config import duration
+    from meshkit.base.config import units
     from meshkit.diagnosis.capture import recording
 
-    for_s = duration.parse_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
+    for_s = units.parse_duration_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
     writer = CaptureWriter(options.write, force=options.force, directions=not options.read) if options.write else None
     if writer:
         writer.check()

@@ -55,11 +55,11 @@ def certificates(
       meshkit certificates
       meshkit certificates --expiring-within 30d || meshkit federate
     """
-    from meshkit.base.config.duration import parse_option
+    from meshkit.base.config.units import parse_duration_option
     from meshkit.mesh.federation.certificates import list_certificates
 
     limit_s = (
-        parse_option("--expiring-within", expiring_within, least_s=0, most_s=MAX_DAYS * DAY_S)
+        parse_duration_option("--expiring-within", expiring_within, least_s=0, most_s=MAX_DAYS * DAY_S)
         if expiring_within
         else None
     )

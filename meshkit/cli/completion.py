@@ -13,7 +13,7 @@ from meshkit.base.errors import PAGES, MeshkitError
 
 def contexts(incomplete: str) -> list[str]:
     """Complete kubeconfig contexts. Ignore an unreadable kubeconfig."""
-    from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+    from meshkit.clusters.backends.kubeconfig_files import read_contexts
 
     return [entry.name for entry in read_contexts() if entry.name.startswith(incomplete)]
 
@@ -21,7 +21,7 @@ def contexts(incomplete: str) -> list[str]:
 def tags(incomplete: str) -> list[str]:
     """Complete tags for the cloud, such as ``cloud=eks``, and the tags in tags.yaml."""
     from meshkit.base.config.tags import load
-    from meshkit.base.platforms.catalog import get_catalog
+    from meshkit.base.platforms.platform_catalog import get_catalog
 
     names = {f"cloud={key}" for key in get_catalog().platforms}
     with suppress(MeshkitError):

@@ -16,8 +16,8 @@ import typer
 
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Observer, ignore
-from meshkit.base.process import hints
-from meshkit.base.redaction.control_characters import escape_controls
+from meshkit.base.process import invocation
+from meshkit.base.redaction import escape_controls
 from meshkit.cli import output_filter
 from meshkit.report.formatting import table
 
@@ -114,7 +114,7 @@ def print_error(error: MeshkitError, *, with_notes: bool = True) -> None:
         if part.detail:
             _print_message(part.detail.rstrip(), "      ")
         if part.hint:
-            _print_message(f"    hint: {hints.complete(part.hint)}")
+            _print_message(f"    hint: {invocation.complete_hint(part.hint)}")
     if error.hint:
         print_hint(error.hint)
     if with_notes:
@@ -128,12 +128,12 @@ def print_error(error: MeshkitError, *, with_notes: bool = True) -> None:
 def print_notes(error: BaseException) -> None:
     """Print the notes that ``add_note`` added to an exception."""
     for note in getattr(error, "__notes__", ()):
-        _line("note", hints.complete(note), typer.colors.CYAN)
+        _line("note", invocation.complete_hint(note), typer.colors.CYAN)
 
 
 def print_hint(text: str) -> None:
     """Print a hint on stderr."""
-    _line("hint", hints.complete(text), typer.colors.CYAN)
+    _line("hint", invocation.complete_hint(text), typer.colors.CYAN)
 
 
 def print_usage_error(error: typer.TyperException) -> None:

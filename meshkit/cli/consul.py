@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from meshkit.base.errors import UsageError
-from meshkit.base.redaction.control_characters import escape_controls
+from meshkit.base.redaction import escape_controls
 from meshkit.cli import completion, console
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation

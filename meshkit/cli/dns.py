@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 
 from meshkit.base import denials
-from meshkit.base.config.duration import parse_timeout
+from meshkit.base.config.units import parse_timeout
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import console, exit_codes, outcomes
 from meshkit.cli.command_classes import App

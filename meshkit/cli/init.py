@@ -39,7 +39,7 @@ def init(
       meshkit init > mesh.yaml      # an existing federation
       meshkit federate -f mesh.yaml
     """
-    from meshkit.clusters.contexts import find_context
+    from meshkit.clusters.context_names import find_context
     from meshkit.mesh.federation.desired import lookup
     from meshkit.mesh.federation.mesh_yaml.template import dump, template
 

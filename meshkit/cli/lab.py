@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from meshkit.base.config.duration import format_duration
-from meshkit.base.model.rates import format_rate
+from meshkit.base.config.units import format_duration, format_rate
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import Output
 from meshkit.lab.lab import ClusterStatus
@@ -110,7 +109,7 @@ class TrafficOptions:
 
     def parse(self) -> settings.SettingsChange:
         """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
-        from meshkit.base.config import duration
+        from meshkit.base.config import units
         from meshkit.lab import wan
         from meshkit.lab.traffic import settings
 
@@ -121,7 +120,7 @@ class TrafficOptions:
         delay_s = (
             None
             if delay is None
-            else duration.parse_option("--load-balancer-delay", delay, least_s=0, most_s=MAX_DURATION_S)
+            else units.parse_duration_option("--load-balancer-delay", delay, least_s=0, most_s=MAX_DURATION_S)
         )
         cuts = self.api_cut_every
         return settings.SettingsChange(
@@ -134,7 +133,7 @@ class TrafficOptions:
             api_drop_every=self.api_drop_every,
             api_cut_every_s=None
             if cuts is None
-            else duration.parse_option("--api-cut-every", cuts, least_s=0, most_s=MAX_DURATION_S),
+            else units.parse_duration_option("--api-cut-every", cuts, least_s=0, most_s=MAX_DURATION_S),
         )
 
 

@@ -194,7 +194,7 @@ def _split_lists(words: Sequence[str], listed: str) -> Iterator[str]:
 
 
 def _is_in_context_name(word: str) -> bool:
-    from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+    from meshkit.clusters.backends.kubeconfig_files import read_contexts
 
     context = word.partition("=")[2] or word
     return any(context in entry.name for entry in read_contexts())

@@ -21,8 +21,7 @@ from typing import Any, TextIO, cast
 import typer
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.redaction.control_characters import escape_controls
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import escape_controls, redact
 
 
 class _Filter:

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.cli import completion, console, outcomes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, PassphraseFile, Skip, Timeout, Yes
@@ -64,5 +64,5 @@ def promote(
     text = f"{datacenter} is already the primary of federation {result.federation}"
     if result.changes:
         advice = f"next: set primary: {datacenter} in your mesh.yaml, and save a new backup: meshkit backup FILE"
-        text = f"{datacenter} is the primary of federation {result.federation}\n{hints.complete(advice)}"
+        text = f"{datacenter} is the primary of federation {result.federation}\n{invocation.complete_hint(advice)}"
     outcomes.print_changes(change, text, result)

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from meshkit.base.compatibility.command_line import get_spellings
-from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli import completion, terminal
 from meshkit.cli.command_classes import App
 from meshkit.cli.restore import print_result

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli import completion, outcomes, terminal
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import BackupPassphraseFile, ChangeOptions, ExecutionOptions

@@ -11,7 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 from meshkit.base.events import Event, Finished, Message, Note, Progress, Started, TaskFailed, complete_note
-from meshkit.base.redaction.control_characters import escape_line
+from meshkit.base.redaction import escape_line
 from meshkit.cli import output_filter
 
 BAR_WIDTH = 30

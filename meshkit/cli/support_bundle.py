@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.base.errors import UsageError
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation
@@ -46,7 +46,7 @@ def support_bundle(
     """
     from meshkit.api import support_bundles
 
-    since_s = duration.parse_option("--since", since, MIN_S, MAX_S)
+    since_s = units.parse_duration_option("--since", since, MIN_S, MAX_S)
     _check(file)
     with federation.read() as opened:
         written = support_bundles.write(opened, since_s, file)

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from meshkit.api.fleet import Fleet
-from meshkit.base.config import duration
-from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.config import units
 from meshkit.base.errors import UsageError
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli import console
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ def attend(*, yes: bool = False, timeout: str | float = "1m", passphrase_file: P
     """Yield the caller of an operation, and print its progress."""
     from meshkit.mesh.federation.caller import Caller
 
-    timeout_s = duration.parse_timeout(timeout)
+    timeout_s = units.parse_timeout(timeout)
     passphrase = read_passphrase(passphrase_file, os.environ)
     with console.narrator() as observe:
         yield Caller(

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from meshkit.base.errors import UsageError
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.cli import console, exit_codes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation, Output
@@ -109,10 +109,12 @@ def _print_traffic(found: TrafficReport, service: str, prices: Sequence[str], ou
         console.print_text("\n".join(["", *traffic_output.describe_resets(found), traffic_output.describe_cost(found)]))
         if found.unpriced:
             options = [*prices, *(f"{name}=0.09" for name in found.unpriced)]
-            console.say(hints.complete(f"set US dollars per GiB: meshkit traffic --price {' --price '.join(options)}"))
+            console.say(
+                invocation.complete_hint(f"set US dollars per GiB: meshkit traffic --price {' --price '.join(options)}")
+            )
         if any(flow.window.lost for flow in found.flows):
             command = " ".join(filter(None, ["meshkit traffic", service, "--requests"]))
-            console.say(hints.complete(f"see which requests fail, and why: {command}"))
+            console.say(invocation.complete_hint(f"see which requests fail, and why: {command}"))
     elif service and not found.missing:
         console.say(f"no proxy imports {service}, so there is no traffic to count")
     elif not found.missing:

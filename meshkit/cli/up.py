@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.cli import console, terminal
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExecutionOptions, PassphraseFile
@@ -76,8 +76,8 @@ def up(
             outbound = "".join(f", outbound address {address}" for address in each.outbound_addresses)
             lines.append(f"  context {each.datacenter}: {each.cloud} cluster {each.name}{outbound}")
     lines += [*(f"  verified: {line}" for line in result.verified), provision_output.format_cost(result.clusters)]
-    lines.append("" if clusters_only else hints.complete("next: meshkit status; meshkit ui"))
-    lines.append(hints.complete(f"to delete everything: meshkit down -f {shlex.quote(file)}"))
+    lines.append("" if clusters_only else invocation.complete_hint("next: meshkit status; meshkit ui"))
+    lines.append(invocation.complete_hint(f"to delete everything: meshkit down -f {shlex.quote(file)}"))
     print_result(result, execution, "\n".join(filter(None, lines)))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import find_difference
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 
 
 def is_admitted_as(kube: Kube, wanted: Manifest, found: Manifest | None) -> bool:

@@ -1,24 +1,29 @@
-"""Create Kubernetes and Helm clients for clusters. They delete no data until a session gives them its approvals."""
+"""Create the Kubernetes and Helm clients for clusters.
+
+A login can take seconds or prompt the user. So clusters are opened at the same time, and all callers share a context's
+client until a kubeconfig file changes. The functions differ in when an unusable context raises its error, and in
+whether they may prompt. Helm clients are created on first use, because their library is slow to import.
+
+All clients are guarded. They delete no data until a session gives them its approvals.
+"""
 
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, partial
 
-from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Observer
 from meshkit.base.process import invocation
 from meshkit.clusters.backends import kubeconfig_files
-from meshkit.clusters.backends.base.deployer import Deployer
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Deployer, Helm, Kube
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.cluster import Cluster
-from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.lazy_values import LazyMapping, Once
+from meshkit.clusters.concurrent_calls import LazyMapping, Once, call_all
 from meshkit.clusters.session import C, Session
 from meshkit.clusters.wrappers.composition import GuardedHelms, Guards, guard_kube
 
@@ -74,7 +79,7 @@ def open_helms(clusters: Sequence[Cluster]) -> Callable[[str], Helm]:
     files = invocation.get().kubeconfig
 
     def open_helm(name: str) -> Helm:
-        from meshkit.clusters.backends.helm import HelmClient  # noqa: PLC0415 - slow to import, and often not needed
+        from meshkit.clusters.backends.helm_client import HelmClient  # noqa: PLC0415 - slow to import, and often not needed
 
         return HelmClient(contexts[name], executable=_find_helm(), kubeconfig=files)
 
@@ -125,3 +130,18 @@ def _find_helm() -> str:
         return str(toolchain.tool("helm"))
     except MeshkitError:
         return "helm"  # HelmClient reports that it is missing
+
+
+def is_cluster_lost(context: str) -> bool:
+    """Return whether a cluster doesn't respond, or has no context. Raise other errors, such as a failed login."""
+    if not context:
+        return True
+    try:
+        open_unasked(context).version()
+    except (UnreachableError, UsageError):
+        return True
+    except MeshkitError as error:
+        command = f"kubectl config delete-context {shlex.quote(context)}"
+        error.hint = f"delete the context if the cluster no longer exists: {command}"
+        raise
+    return False

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from meshkit.base.kubernetes import COMMAND_REASON
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.lease import get_operator

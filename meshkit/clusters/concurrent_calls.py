@@ -1,7 +1,10 @@
 """Make several calls at the same time, so that an unreachable cluster doesn't delay requests to other clusters.
 
-The calls run in daemon threads. So a server that hangs doesn't delay the end of a command that has already printed its
-result.
+``call_all`` returns each call's result or MeshkitError, and raises any other exception as a bug. The other functions
+are short forms of it. The calls run in daemon threads. So a server that hangs doesn't delay the end of a command that
+has already printed its result.
+
+With ``Once``, concurrent calls share something that is slow to create, such as a client.
 """
 
 from __future__ import annotations
@@ -9,11 +12,12 @@ from __future__ import annotations
 import math
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any, Generic, ParamSpec, TypeVar
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.process.threads import report_unraised
@@ -171,3 +175,48 @@ class _RunningCall:
         if self.errors:
             return self.errors[min(self.errors)]
         return NoResponseError(f"no response within {round(timeout_s or 0, 1):g} s")
+
+
+Key = ParamSpec("Key")
+
+
+class Once(Generic[Key, T]):
+    """Call a function only once for the same arguments, and store the result. Thread-safe.
+
+    If the function raises an error, concurrent callers get this error, and the next caller calls the function again.
+    """
+
+    def __init__(self, make: Callable[Key, T]) -> None:
+        self._make = make
+        self._lock = threading.Lock()
+        self._made: dict[tuple[object, ...], Future[T]] = {}
+
+    def __call__(self, *key: Key.args, **options: Key.kwargs) -> T:
+        """Return the function's result for these arguments."""
+        with self._lock:
+            found = self._made.get(key)
+            made = self._made[key] = found or Future()
+        if found is None:
+            try:
+                made.set_result(self._make(*key, **options))
+            except BaseException as error:  # noqa: BLE001 - raised below, for all who wait
+                del self._made[key]
+                made.set_exception(error)
+        return made.result()
+
+
+class LazyMapping(Mapping[str, T]):
+    """A mapping that calls a function for each access."""
+
+    def __init__(self, names: Collection[str], get: Callable[[str], T]) -> None:
+        self._names = names
+        self._get = get
+
+    def __getitem__(self, name: str) -> T:
+        return self._get(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __len__(self) -> int:
+        return len(self._names)

@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from meshkit.base.errors import UnreachableError
 from meshkit.base.events import Message, Observer
-from meshkit.base.model.changes import Change, StepResult
-from meshkit.base.model.deletions import Deletion, format_deletions
+from meshkit.base.model.changes import Change, Deletion, StepResult, format_deletions
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.clusters.session import AnySession, C, Session
 

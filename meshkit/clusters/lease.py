@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError
 from meshkit.base.kubernetes import MANAGED, create_namespace
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.clusters.wrappers import shared_reads

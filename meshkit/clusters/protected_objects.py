@@ -10,8 +10,8 @@ from functools import partial
 
 from meshkit.base.errors import ForbiddenError, NotFoundError
 from meshkit.base.kubernetes import MANAGED, get_value
-from meshkit.base.model.deletions import PROTECTED_KINDS, RELEASE, Deletion
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.model.changes import PROTECTED_KINDS, RELEASE, Deletion
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import call_each
 

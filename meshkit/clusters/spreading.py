@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_ready, is_selected
-from meshkit.base.model.nodes import Crowding, Group
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.silent_nodes import get_zone
+from meshkit.base.model.federation_state import Crowding, ReplicaGroup
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.node_states import get_zone
 
 NODE_FIELDS = (
     *("metadata.name", "metadata.labels", "spec.unschedulable", "spec.taints"),
@@ -30,7 +30,7 @@ class ClusterNodes:
     nodes: Mapping[str, Manifest]
     lost: Collection[str]
 
-    def find_crowding(self, group: Group, listed: Sequence[Manifest]) -> Crowding | None:
+    def find_crowding(self, group: ReplicaGroup, listed: Sequence[Manifest]) -> Crowding | None:
         """Return the node or zone that all replicas share, or None. A single replica can't be spread."""
         pods = [pod for pod in listed if get_value(pod, "spec.nodeName") in self.nodes and _is_active(pod)]
         if len(pods) <= 1:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from meshkit.base.config import file, schema_base
-from meshkit.base.config.problem import Problem, Where, create_usage_error
+from meshkit.base.config import config_files, schema_base
+from meshkit.base.config.config_files import Problem, Where, create_usage_error
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.deploy import release_values
@@ -38,7 +38,7 @@ class App:
 
 def load(path: Path | str) -> App:
     """Read an app.yaml and its values files, or raise UsageError with all problems. Contact no cluster."""
-    name, found = file.read(path, EXAMPLE, _is_for_helm)
+    name, found = config_files.read(path, EXAMPLE, _is_for_helm)
     if (
         isinstance(found.data, dict)
         and found.data
@@ -48,9 +48,9 @@ def load(path: Path | str) -> App:
         raise UsageError(f"{name} has no key releases", hint=f"pass Helm values with --values, or {EXAMPLE}")
     parsed, problems = _validate(found.data)
     if not parsed or found.problems:
-        raise file.create_error(name, found, [*found.problems, *problems], EXAMPLE)
+        raise config_files.create_error(name, found, [*found.problems, *problems], EXAMPLE)
     app = _create_app(parsed, Path(path).parent)
-    return replace(app, notes=[*(file.format_problem(name, found, each) for each in found.notes), *app.notes])
+    return replace(app, notes=[*(config_files.format_problem(name, found, each) for each in found.notes), *app.notes])
 
 
 def from_arguments(**keys: str) -> App:

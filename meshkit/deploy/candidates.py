@@ -6,14 +6,14 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.config.tags import has_tags, parse_selectors
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.clusters.backends.kubeconfig_entries import ContextEntry, read_contexts
+from meshkit.clusters.backends.kubeconfig_files import ContextEntry, read_contexts
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.contexts import find_context
-from meshkit.clusters.selection import Selection
+from meshkit.clusters.cluster_selection import Selection
+from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
 from meshkit.deploy import release_values
 from meshkit.deploy.release import Release

@@ -10,7 +10,7 @@ from typing import Any
 
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import release_values, rendered_objects
 
 CRD = "CustomResourceDefinition"

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.files.inputs import KIB, MIB, format_size
-from meshkit.base.yaml import loader as yaml_loader
+from meshkit.base.yaml import yaml_loader
 
 LIMITS = yaml_loader.Limits(size=64 * KIB)
 MAX_UNPACKED = 16 * MIB

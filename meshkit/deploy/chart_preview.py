@@ -8,8 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.clusters.backends.base.deployer import Deployer
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Deployer, Kube, Manifest
 from meshkit.deploy import preview, rendered_objects
 from meshkit.deploy.chart_contents import APIS, LOOKUP, REVISION, ChartContents, list_kinds
 from meshkit.deploy.rendered_objects import get_title, is_hook

@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection
 from functools import reduce
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import differences
 
 EDITORS = ("kubectl", "oc", "k9s", "dashboard", "Mozilla", "node-fetch", "curl")
@@ -50,7 +50,7 @@ def _accept(wanted: Any, live: Any, fields: Manifest | None) -> Any:
 def _get_fields(live: Manifest, is_chosen: Callable[[str], bool]) -> Manifest:
     entries = live["metadata"].get("managedFields") or ()
     chosen = (each.get("fieldsV1") or {} for each in entries if is_chosen(each.get("manager", "")))
-    return reduce(merge, chosen, {})
+    return reduce(merge_values, chosen, {})
 
 
 def _is_among(manager: str, names: Collection[str]) -> bool:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field
 
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.base.config.schema_base import convert_null
 
 LABEL = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
@@ -14,7 +14,7 @@ MAX_LABEL_LENGTH = 63
 
 
 def _parse_duration(value: object) -> float:
-    return duration.parse(str(value))
+    return units.parse_duration(str(value))
 
 
 def _parse_quantity(value: object) -> float:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Note
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session

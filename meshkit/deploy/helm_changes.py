@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.deploy import history, losses, post_renderer, rendered_objects
 from meshkit.deploy.revisions import ABSENT, Revision
 from meshkit.deploy.routed_services import Routes

@@ -14,10 +14,9 @@ from typing import Any
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.events import Note, Progress
 from meshkit.base.kubernetes import get_release_description
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
 from meshkit.clusters import deletion_plans
-from meshkit.clusters.backends.base.helm import HelmRelease
+from meshkit.clusters.backends.client_protocols import HelmRelease
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import object_drift, readiness
 from meshkit.deploy.outcomes import DRIFTED, NOT_READY, RUNNING, ReleaseStatus

@@ -12,8 +12,8 @@ from typing import Literal, NamedTuple
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_name, get_value
-from meshkit.base.model.deletions import PROTECTED_KINDS, RELEASE, Deletion
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.model.changes import PROTECTED_KINDS, RELEASE, Deletion
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy.rendered_objects import get_title
 from meshkit.deploy.revisions import Revision
 from meshkit.deploy.site import Site

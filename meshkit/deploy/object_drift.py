@@ -11,11 +11,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.base.kubernetes import get_value
-from meshkit.base.model.deletions import Deletion
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.kubernetes import get_value, merge_values
+from meshkit.base.model.changes import Deletion
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import differences, field_owners, losses, rendered_objects
 from meshkit.deploy.outcomes import SECRET_DRIFT
@@ -76,7 +75,7 @@ def find(kube: Kube, site: Site, *, secrets: bool = False) -> list[Drift]:
 
 
 def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Drift | None:
-    wanted = merge(manifest, rendered_objects.get_ownership(site.record.name, site.cluster.namespace))
+    wanted = merge_values(manifest, rendered_objects.get_ownership(site.record.name, site.cluster.namespace))
     wanted.pop("status", None)
     is_secret = (wanted["apiVersion"], wanted["kind"]) == ("v1", "Secret")
     if is_secret and wanted.pop("stringData", None):
@@ -89,13 +88,15 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
     wanted = field_owners.accept_controllers(wanted, live)
     healed = restore(wanted, live, field_owners.get_edited(live))
     if get_value(wanted, "spec.replicas") is None and (replicas := get_value(live, "spec.replicas")) is not None:
-        healed = merge(healed, {"spec": {"replicas": replicas}})  # without the field, Kubernetes would scale to 1
+        healed = merge_values(
+            healed, {"spec": {"replicas": replicas}}
+        )  # without the field, Kubernetes would scale to 1
     healed = _keep_protections(healed, live)
     keys = _find_discarded_keys(healed, live) if is_secret else []
     spared = []
     if keys and not secrets:
         spared = [f"{title}: data.{key} changed {SECRET_DRIFT}" for key in keys if losses.read_data(wanted).get(key)]
-        healed = merge(healed, {"data": {key: live["data"][key] for key in keys}})
+        healed = merge_values(healed, {"data": {key: live["data"][key] for key in keys}})
         keys = []
     patch = _create_patch(live, healed)
     lines = [f"{title}: {line}" for line in _describe_repair(kube, ref, live, healed)] if patch else []
@@ -125,10 +126,10 @@ def _keep_protections(healed: Manifest, live: Manifest) -> Manifest:
     """Return a repaired object that deletes no data which the live object keeps."""
     for *path, value in PROTECTIONS:
         if _get_nested(live, path) == value:
-            healed = merge(healed, _nest(path, value))
+            healed = merge_values(healed, _nest(path, value))
     if losses.deletes_claims_when_scaled(healed):
         replicas = max(get_value(each, "spec.replicas") or 0 for each in (healed, live))
-        healed = merge(healed, {"spec": {"replicas": replicas, "ordinals": get_value(live, "spec.ordinals")}})
+        healed = merge_values(healed, {"spec": {"replicas": replicas, "ordinals": get_value(live, "spec.ordinals")}})
     return healed
 
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError, UsageError
-from meshkit.clusters.backends import api_warnings
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends import kube_requests
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import release_values
 from meshkit.deploy.chart_contents import CRD
@@ -75,7 +75,7 @@ def _try_create(kube: Kube, ref: Ref, manifest: Manifest) -> tuple[str, list[str
     warnings: list[str] = []
     try:
         try:
-            with api_warnings.collect() as warnings:
+            with kube_requests.collect_warnings() as warnings:
                 create(ref.namespace)
         except NotFoundError:
             # The namespace doesn't exist yet. Only for pods and claims does validity depend on the namespace.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from meshkit.base.errors import UnreachableError
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 
 CURRENT = "up to date"
 STANDBY = "standby"

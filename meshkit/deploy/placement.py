@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from meshkit.base.errors import ForbiddenError, UsageError
 from meshkit.base.kubernetes import get_value, is_ready
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.release import Capacity, Placement, Release

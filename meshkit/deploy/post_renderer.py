@@ -7,7 +7,7 @@ import sys
 from collections.abc import Collection, Sequence
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.yaml.text import dump_yaml
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.deploy import rendered_objects, routed_services
 from meshkit.deploy.routed_services import Routes
 

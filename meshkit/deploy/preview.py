@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import get_labels, kubectl, secret_text
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.base.redaction.messages import remember
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
+from meshkit.base.redaction import remember
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each

@@ -12,10 +12,9 @@ from dataclasses import replace
 from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, is_ready
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.pod_problems import PodRules
-from meshkit.clusters.pods import PodWatcher, get_unready_reason
+from meshkit.clusters.pod_problems import PodRules, PodWatcher, get_unready_reason
 from meshkit.clusters.session import Session
 from meshkit.deploy.outcomes import TASK
 from meshkit.deploy.rendered_objects import get_title

@@ -13,7 +13,7 @@ from pydantic import TypeAdapter
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 
 LABEL = "meshkit.dev/release"
 PREFIX = "meshkit-deploy-"

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
-from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.deploy import chart_contents
 from meshkit.deploy.chart_contents import ChartContents
 from meshkit.deploy.chart_files import UnusableError, read_description

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UsageError
 from meshkit.base.kubernetes import get_value, is_ready
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session

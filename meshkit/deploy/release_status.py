@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.deploy import records
 from meshkit.deploy.outcomes import CURRENT, RUNNING, STANDBY, HistoryEntry, ReleaseStatus
 from meshkit.deploy.records import Record, get_last_deploy

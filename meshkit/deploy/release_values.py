@@ -12,12 +12,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.config import file, tags
-from meshkit.base.config.helm_values import merge
-from meshkit.base.config.problem import Problem
+from meshkit.base.config import config_files, tags
+from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.redaction.known_secrets import MIN_LENGTH
-from meshkit.base.redaction.messages import format_mark, redact, remember
+from meshkit.base.kubernetes import merge_values
+from meshkit.base.redaction import MIN_SECRET_LENGTH, format_mark, redact, remember
 from meshkit.clusters.cluster import PlainCluster
 
 Values = dict[str, Any]
@@ -36,7 +35,7 @@ def combine(layers: Iterable[Layer], note: Callable[[str], object] = lambda _: N
     combined = Values()
     for layer in layers:
         values = _read_file(layer, note) if isinstance(layer, Path) else layer
-        combined = merge(combined, values)
+        combined = merge_values(combined, values)
     return combined
 
 
@@ -90,7 +89,7 @@ def list_texts(value: Any, path: str = "") -> Iterator[tuple[str, str]]:
             yield from list_texts(each, f"{path}.{each.get('name', number) if isinstance(each, Mapping) else number}")
     elif value and isinstance(value, str):
         yield path, value
-    elif isinstance(value, int) and len(str(value)) >= MIN_LENGTH:
+    elif isinstance(value, int) and len(str(value)) >= MIN_SECRET_LENGTH:
         yield from ((path, str(value)), (path, re.sub(r"\.?0*e", "e", f"{value:.15e}")))  # also as templates print it
 
 
@@ -114,7 +113,7 @@ def hide_in_errors(values: Values) -> Iterator[None]:
 def hide(message: str, values: Values) -> str:
     """Return a message without secrets and long values."""
     for path, text in sorted(list_texts(values), key=lambda item: -len(item[1])):
-        if len(text) >= MIN_LENGTH or is_secret(path):
+        if len(text) >= MIN_SECRET_LENGTH or is_secret(path):
             forms = (text, json.dumps(text)[1:-1], base64.b64encode(text.encode(errors="replace")).decode())
             pattern = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, forms))})(?!\w)")
             message = format_mark(path).join(pattern.split(message))
@@ -123,11 +122,11 @@ def hide(message: str, values: Values) -> str:
 
 def _read_file(path: Path, note: Callable[[str], object]) -> Values:
     hint = "pass a YAML file with Helm values, such as replicaCount: 2"
-    name, found = file.read(path, hint, lambda _: True, can_be_empty=True)
+    name, found = config_files.read(path, hint, lambda _: True, can_be_empty=True)
     if not isinstance(found.data, dict | None):
-        raise file.create_error(name, found, [Problem((), "expected a mapping of Helm values")], hint)
+        raise config_files.create_error(name, found, [Problem((), "expected a mapping of Helm values")], hint)
     for each in found.problems:
-        note(f"{file.format_problem(name, found, each)}. As in Helm, the last value counts")
+        note(f"{config_files.format_problem(name, found, each)}. As in Helm, the last value counts")
     return found.data or {}
 
 

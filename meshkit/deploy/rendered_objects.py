@@ -8,8 +8,8 @@ from collections.abc import Iterable
 from meshkit.base.errors import UsageError
 from meshkit.base.files.inputs import MIB
 from meshkit.base.kubernetes import get_value
-from meshkit.base.yaml import loader as yaml_loader
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.yaml import yaml_loader
+from meshkit.clusters.backends.client_protocols import Manifest
 
 LIMITS = yaml_loader.Limits(size=16 * MIB, values=1_000_000)
 SEPARATOR = re.compile(rb"^---(?=\s|$)", re.MULTILINE)

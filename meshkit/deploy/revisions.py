@@ -15,7 +15,7 @@ from functools import cached_property
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files.inputs import MIB
 from meshkit.base.kubernetes import create_release_labels, get_release_description, get_value, kubectl, secret_text
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.release_charts import format_version
 

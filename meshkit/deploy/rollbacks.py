@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Note, Started
-from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import helm_changes, losses, readiness, records, routed_services

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from meshkit.base.kubernetes import get_labels, get_name, get_value
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.deploy import records, rendered_objects
 
 Routes = Mapping[str, Mapping[str, int]]

@@ -13,11 +13,11 @@ from typing import Any, Self
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Started
 from meshkit.clusters import command_events
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.lease import TIME, Lease, get_operator
-from meshkit.clusters.pods import CHECK_S
+from meshkit.clusters.pod_problems import CHECK_S
 from meshkit.clusters.session import Session
 from meshkit.deploy import history, preview, readiness, records
 from meshkit.deploy.records import Entry, Extent

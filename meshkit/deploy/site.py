@@ -7,8 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.deployer import ReleaseName
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube, ReleaseName
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import records, revisions
 from meshkit.deploy.records import Record

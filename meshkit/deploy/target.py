@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from meshkit.clusters.backends.base.deployer import Installation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Installation, Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.deploy.readiness import UNWATCHED

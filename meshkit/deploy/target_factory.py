@@ -10,9 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.base.config import helm_values
+from meshkit.base import kubernetes
 from meshkit.base.errors import UsageError
-from meshkit.clusters.backends.base.deployer import Deployer, Installation, Integer
+from meshkit.clusters.backends.client_protocols import Deployer, Installation, Integer
 from meshkit.deploy import object_validation, preview, release_checks, release_values, value_settings
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.chart_contents import APIS
@@ -50,7 +50,7 @@ class TargetFactory:
         if not self.adopt:
             preview.check_owner(site, chart.name)
         site.require_idle()
-        merged = helm_values.merge(self.found.get_values(release, site.cluster), self.overrides)
+        merged = kubernetes.merge_values(self.found.get_values(release, site.cluster), self.overrides)
         written = value_settings.apply(merged, self.settings)
         values = release_values.resolve(written, site.cluster, placeholders=release.placeholders)
         needs = _find_needs(site.cluster.name, needed)

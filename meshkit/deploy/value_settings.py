@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml.loader import MAX_DEPTH
-from meshkit.clusters.backends.base.deployer import Integer
+from meshkit.base.yaml.yaml_loader import MAX_DEPTH
+from meshkit.clusters.backends.client_protocols import Integer
 
 # Helm's limits of a list's index, and of the dots in a key.
 MAX_INDEX = 65_536

@@ -9,11 +9,11 @@ from functools import cached_property, partial
 
 from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Started, TaskFailed
-from meshkit.base.model.deletions import Deletion
-from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.base.model.changes import Deletion
+from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.pods import PodError
+from meshkit.clusters.pod_problems import PodError
 from meshkit.deploy import helm_changes, history, losses, preview, readiness, release_checks, release_values, rollbacks
 from meshkit.deploy.records import Entry
 from meshkit.deploy.rollout import roll_out

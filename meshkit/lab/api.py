@@ -9,7 +9,7 @@ import ssl
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab import pki
 from meshkit.lab.topology import Cluster
 

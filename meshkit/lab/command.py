@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from meshkit.base.errors import DeadlineError, MeshkitError
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab.waiting import wait_until
 
 VARIABLE = "MESHKIT_LAB_CLUSTER"

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from meshkit.base.errors import DeadlineError, MeshkitError
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab.command import is_alive, processes
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.waiting import wait_until

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Observer, Started, ignore
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab.topology import cache_folder
 
 PACKAGES = Path(__file__).parent / "tools" / "conda-forge.txt"

@@ -23,7 +23,7 @@ from urllib.request import HTTPSHandler, OpenerDirector, build_opener
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Finished, Observer, Progress, Started, ignore
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab.topology import cache_folder
 from meshkit.lab.transfer import Transfer
 

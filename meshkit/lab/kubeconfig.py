@@ -16,7 +16,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.process import invocation
-from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
+from meshkit.base.yaml import kubeconfig_yaml
 from meshkit.lab.waiting import wait_until
 
 SECTIONS = ("clusters", "users", "contexts")

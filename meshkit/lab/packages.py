@@ -14,7 +14,7 @@ from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Observer, Started, TaskFailed, ignore
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.lab import program
 
 COMMANDS = {

@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import sys
 
-from meshkit.base.redaction.messages import redact, shorten
+from meshkit.base.redaction import redact, shorten
 
 OK = "ok"
 WRONG_RECORDS = "dns_answer"

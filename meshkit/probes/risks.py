@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from meshkit.base.protocols import catalog
+from meshkit.base.protocols import protocol_catalog
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.transport.servers import GREETINGS
@@ -15,7 +15,11 @@ SLOWED = "Agents connect at most every 2 s"
 def describe_expected(wanted: Iterable[ProbeSpec]) -> Iterator[str]:
     """Yield a warning for each repeated probe whose mechanism or port suggests such a server."""
     for spec in wanted:
-        protocol = spec.kind if spec.kind in catalog.RISKS else catalog.GREETING_PORTS.get(spec.target.get("port", 0))
+        protocol = (
+            spec.kind
+            if spec.kind in protocol_catalog.RISKS
+            else protocol_catalog.GREETING_PORTS.get(spec.target.get("port", 0))
+        )
         if protocol and spec.kind not in ("udp", "path"):
             yield _warn(spec.name, protocol)
 
@@ -24,7 +28,7 @@ def describe_found(summaries: Iterable[Summary], *, may_repeat: bool = True) -> 
     """Return a note for each target that has sent the greeting of such a server."""
     found = set()
     for summary in summaries:
-        for protocol in catalog.RISKS:
+        for protocol in protocol_catalog.RISKS:
             if summary.answers and summary.answers[0] == GREETINGS[protocol]:
                 found.add((summary.series.target.rstrip("/"), protocol))
     describe = _warn if may_repeat else _explain_stop
@@ -32,9 +36,11 @@ def describe_found(summaries: Iterable[Summary], *, may_repeat: bool = True) -> 
 
 
 def _warn(name: str, protocol: str) -> str:
-    text = f"{name}: repeated probes are a risk: {catalog.RISKS[protocol]}"
+    text = f"{name}: repeated probes are a risk: {protocol_catalog.RISKS[protocol]}"
     return f"{text}. {SLOWED}" if protocol == "ssh" else text
 
 
 def _explain_stop(name: str, protocol: str) -> str:
-    return f"{name}: stopped after the first answer: {catalog.RISKS[protocol]}. To repeat the probe, add --count"
+    return (
+        f"{name}: stopped after the first answer: {protocol_catalog.RISKS[protocol]}. To repeat the probe, add --count"
+    )

@@ -12,8 +12,7 @@ from functools import partial
 
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.events import Progress
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
 from meshkit.provision import configuration, contexts, emptying, failures, losses, recovery
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.inventory import Inventory

@@ -11,8 +11,8 @@ from typing import TypeVar
 
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Finished, Note, Progress, Started
-from meshkit.base.model.deletions import Deletion
-from meshkit.base.platforms.catalog import get_catalog
+from meshkit.base.model.changes import Deletion
+from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.provision import contexts, losses, tofu
 from meshkit.provision.cloud_cluster import CloudCluster

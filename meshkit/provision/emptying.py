@@ -12,8 +12,8 @@ from functools import partial
 
 from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.base.kubernetes import get_claim_names, get_value
-from meshkit.base.model.deletions import Deletion
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.model.changes import Deletion
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.session import AnySession
 from meshkit.provision import losses
 from meshkit.provision.losses import CLAIM, HINT, NAMES, POLICY

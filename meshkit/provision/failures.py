@@ -10,7 +10,7 @@ import shlex
 import textwrap
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import redact
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.records import Record
 from meshkit.provision.tofu import INSTALL, PASSPHRASE

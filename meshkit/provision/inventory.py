@@ -12,12 +12,12 @@ from pathlib import Path
 
 from pydantic import TypeAdapter
 
-from meshkit.base.config.names import is_valid
+from meshkit.base.config.datacenter_names import is_valid
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Observer
 from meshkit.base.files import formats
 from meshkit.base.files.private_folder import FOLDER_MODE, LOCK, PrivateFolder
-from meshkit.clusters.backends.base.clock import Clock
+from meshkit.clusters.backends.clock import Clock
 from meshkit.provision import failures
 from meshkit.provision.configuration import dump, escape_template
 from meshkit.provision.records import Record

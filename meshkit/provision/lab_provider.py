@@ -6,8 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.process.threads import Pool
 from meshkit.lab import cluster_registry, kubeconfig, lab, packages, pki, preflight, toolchain, wan
 from meshkit.lab.traffic.settings import SettingsChange

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.kubernetes import get_value
-from meshkit.base.model.deletions import Approvals, Deletion
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.base.model.changes import Approvals, Deletion
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.provision.clouds import LAB
 from meshkit.provision.records import Record
 

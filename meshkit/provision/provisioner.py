@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.provision import addons, configuration, losses
 from meshkit.provision.clouds import LAB
 from meshkit.provision.inventory import Inventory

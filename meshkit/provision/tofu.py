@@ -24,8 +24,8 @@ from typing import IO
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note, Observer
 from meshkit.base.files.private_folder import FILE_MODE, OTHERS, PrivateFolder
-from meshkit.base.redaction.messages import remember
-from meshkit.clusters.backends.base.clock import Clock
+from meshkit.base.redaction import remember
+from meshkit.clusters.backends.clock import Clock
 from meshkit.lab.topology import cache_folder
 from meshkit.provision.configuration import dump, escape_template
 from meshkit.provision.transcript import Transcript

@@ -8,7 +8,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from itertools import combinations
 
-from meshkit.base.config.problem import Problem
+from meshkit.base.config.config_files import Problem
 from meshkit.base.config.wording import format_value
 from meshkit.base.errors import UsageError
 from meshkit.lab import topology

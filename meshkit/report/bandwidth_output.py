@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
-from meshkit.base.model.rates import format_rate
+from meshkit.base.config.units import format_rate
 from meshkit.probes.bandwidth.results import BandwidthReport, Latency, Measurement
 from meshkit.report.formatting import NOTHING, Table, count, format_duration, format_share, table
 

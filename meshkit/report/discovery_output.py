@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from meshkit.base.model.federation_state import Candidate
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.report.formatting import NOTHING, Table
 
 

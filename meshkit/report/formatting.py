@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from meshkit.base.redaction.control_characters import escape_line
+from meshkit.base.redaction import escape_line
 
 Table = tuple[Sequence[str], Sequence[Sequence[str]]]
 """A table's column names, and its rows of texts."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.redaction.control_characters import escape_controls
+from meshkit.base.redaction import escape_controls
 from meshkit.report.formatting import Table
 
 BROKEN = "✘"

@@ -13,9 +13,9 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import READ_ONLY, Change, ComparedFact, StepResult
 from meshkit.base.model.federation import Federation, host_port
-from meshkit.base.model.renewal import Deadline
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.base.process import hints
+from meshkit.base.model.federation_state import Deadline
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.base.process import invocation
 from meshkit.report.formatting import NOTHING, Table
 from meshkit.report.status_output import deadline_as_json, describe_deadline
 
@@ -68,11 +68,11 @@ def result_as_text(
         role = "primary" if dc.primary else "secondary"
         lines.append(f"  {dc.name:<12} {role:<10} gateway {host_port(addresses.get(dc.name, '?'), dc.gateway_port)}")
     if deadline:
-        lines.append(f"  {hints.complete(describe_deadline(deadline))}")
+        lines.append(f"  {invocation.complete_hint(describe_deadline(deadline))}")
     if not federation.pairs:
-        return "\n".join([*lines, hints.complete("next: add another cluster with meshkit federate CONTEXT")])
+        return "\n".join([*lines, invocation.complete_hint("next: add another cluster with meshkit federate CONTEXT")])
     lines.append("  verified the mesh between all datacenters")
-    return "\n".join([*lines, hints.complete("next: meshkit status; meshkit check; meshkit expose --help")])
+    return "\n".join([*lines, invocation.complete_hint("next: meshkit status; meshkit check; meshkit expose --help")])
 
 
 def result_as_json(

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.base.model.changes import Change, ProvisionedCluster
-from meshkit.base.model.deletions import Deletion, format_deletions
+from meshkit.base.model.changes import Change, Deletion, ProvisionedCluster, format_deletions
 from meshkit.report.formatting import NOTHING, table
 from meshkit.report.plan_output import describe_change
 

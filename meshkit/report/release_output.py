@@ -6,7 +6,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Sequence
 
-from meshkit.base.model.deletions import format_deletions
+from meshkit.base.model.changes import format_deletions
 from meshkit.deploy.outcomes import DRIFTED, NOT_READY, SECRET_DRIFT, UNREACHABLE, HistoryEntry, ReleaseStatus, Rollout
 from meshkit.report import formatting
 

@@ -15,14 +15,14 @@ from meshkit.base.model.federation import host_port
 from meshkit.base.model.federation_state import (
     CertificateState,
     DatacenterState,
+    Deadline,
     FederationState,
     LinkState,
     ListedProblem,
+    LostNode,
     ProgramState,
 )
-from meshkit.base.model.nodes import LostNode
-from meshkit.base.model.renewal import Deadline
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, Table, count, format_time
 
@@ -109,7 +109,7 @@ def _describe_link(link: LinkState) -> str:
 def remarks(seen: FederationState) -> Iterator[str]:
     """Yield lines with the deadline, the problems, the versions that differ, and the verdict."""
     if seen.deadline and seen.deadline.at > seen.seen_at:
-        yield hints.complete(describe_deadline(seen.deadline))
+        yield invocation.complete_hint(describe_deadline(seen.deadline))
     yield from describe_problems(seen.problems)
     yield from _describe_versions(seen)
     if seen.unfinished_rotations and not seen.due_rotations:  # a problem names the due ones

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.support.clusters import get_last_time
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts

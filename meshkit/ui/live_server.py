@@ -22,7 +22,7 @@ from time import monotonic
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.pod.server import RequestHandler, Server
+from meshkit.base.pod.pod_server import RequestHandler, Server
 from meshkit.report.html.markup import Markup, create_theme_switch, tag
 from meshkit.ui.live_pages import HTML, JSON, Answer, ClusterPages
 

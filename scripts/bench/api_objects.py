@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_paths import KINDS, build_path
 
 NAMESPACED = re.compile(r"/namespaces/[^/]+(?=/)")

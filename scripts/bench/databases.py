@@ -15,7 +15,7 @@ from bench.exposure import NAMESPACE, TIMEOUT_S, Bench
 from bench.traffic import meshkit
 from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.lab import cluster, cluster_registry, images, lab, toolchain
 from meshkit.lab.command import run
 from meshkit.lab.traffic import settings

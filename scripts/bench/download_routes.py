@@ -14,7 +14,7 @@ from bench.command import Figures
 from bench.exposure import NAMESPACE, TIMEOUT_S, Bench, create_address
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.lab import lab, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until

@@ -16,10 +16,10 @@ from bench.exposure import TIMEOUT_S, wait_for_load_balancer
 from bench.plain_app import CLIENT, PORT, SERVER
 from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab.waiting import wait_until
 
 PARTS = ("new_export", "failing_pod", "replaced_pods")

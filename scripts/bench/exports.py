@@ -15,10 +15,10 @@ from bench.ground import cpu_s
 from bench.plain_app import CLIENT, PORT, SERVER
 from bench.traffic import meshkit, open_federation
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.cli import terminal
 from meshkit.cli.shared_options import ExistingFederation
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until

@@ -20,7 +20,7 @@ from meshkit.base.model.exposure import ExposeRequest
 from meshkit.base.model.federation import Datacenter
 from meshkit.cli import terminal
 from meshkit.cli.shared_options import ExistingFederation
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab import toolchain
 from meshkit.lab.command import run

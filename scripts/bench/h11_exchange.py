@@ -10,7 +10,7 @@ from typing import Any
 
 import h11
 
-from meshkit.base.protocols.http1 import HEAD_LIMIT, Headers
+from meshkit.base.protocols.http1_parser import HEAD_LIMIT, Headers
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.stream import ByteStream

@@ -14,7 +14,7 @@ from bench import plain_app
 from bench.exposure import NAMESPACE, Bench, create_address
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.lab import images, lab
 from meshkit.mesh.pki import profiles
 from meshkit.mesh.pki.authority import Authority

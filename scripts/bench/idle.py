@@ -12,10 +12,10 @@ from bench.command import Figures, say
 from bench.ground import cpu_s
 from bench.plain_app import SERVER
 from bench.traffic import MESHKIT, clusters
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Kube
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Kube
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.command import run
 from meshkit.services.expose.pod.proxy_names import SELECTOR
 

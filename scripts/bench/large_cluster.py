@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import cache
 from hashlib import sha256
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_paths import KINDS
 
 PODS = 5000

@@ -7,8 +7,8 @@ import json
 from random import Random
 from typing import Any
 
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import images
 
 SERVER = "server"

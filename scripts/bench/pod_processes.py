@@ -10,7 +10,7 @@ from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 

@@ -20,7 +20,7 @@ from meshkit.base.events import Progress
 from meshkit.base.kubernetes import MANAGED, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.mesh.consul import envoy, placement
 from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry

@@ -32,7 +32,7 @@ from bench import api_objects, large_cluster
 from meshkit.base.events import ignore
 from meshkit.base.kubernetes import create_release_labels
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.mesh.consul import images

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 
 def create_members(

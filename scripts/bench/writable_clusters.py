@@ -16,8 +16,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bench import api_objects
 from bench.simulation import LATENCY_S, JsonHandler
-from meshkit.base.config.helm_values import merge
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.client_protocols import Manifest
 
 CLUSTERS = defaultdict[str, dict[str, Manifest]](dict)
 PROTOBUF = b"k8s\0"
@@ -53,7 +53,7 @@ class ApiServer(JsonHandler):
 def _store(objects: dict[str, Manifest], path: str, body: Manifest) -> Manifest:
     namespace = path.partition("/namespaces/")[2].partition("/")[0]
     new = {"metadata": {"uid": str(uuid.uuid4()), "resourceVersion": "1", "generation": 1, "namespace": namespace}}
-    found = objects[path] = merge(objects.get(path, new), body)
+    found = objects[path] = merge_values(objects.get(path, new), body)
     if found["kind"] == "Service":
         found["spec"]["clusterIP"] = "10.0.0.1"
     if found["kind"] == "Deployment":
@@ -61,7 +61,7 @@ def _store(objects: dict[str, Manifest], path: str, body: Manifest) -> Manifest:
             ("replicas", "readyReplicas", "updatedReplicas", "availableReplicas"), found["spec"]["replicas"]
         )
         owner = {"uid": found["metadata"]["uid"], "controller": True}
-        objects[path.replace("/deployments/", "/replicasets/")] = merge(
+        objects[path.replace("/deployments/", "/replicasets/")] = merge_values(
             found, {"kind": "ReplicaSet", "metadata": {"ownerReferences": [owner]}}
         )
     return found

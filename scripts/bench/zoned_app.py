@@ -15,7 +15,7 @@ from bench.plain_app import CLIENT, PORT, SERVER
 from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.lab import cluster_registry
 from meshkit.lab.topology import Node
 

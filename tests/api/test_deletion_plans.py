@@ -18,7 +18,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Message, Note, ignore
 from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters import clients, deletion_plans
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import connections, runner
 from meshkit.mesh.federation.backup.create import create_backup
 from meshkit.mesh.federation.caller import Caller

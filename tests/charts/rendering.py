@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from linux_only import find_lab_tool
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
 
@@ -62,7 +62,7 @@ def with_value(values: Values, path: str, value: object) -> Values:
     nested: Any = value
     for key in reversed(path.split(".")):
         nested = {key: nested}
-    return merge(copy.deepcopy(values), nested)
+    return merge_values(copy.deepcopy(values), nested)
 
 
 def helm(command: str, chart: str, values: Values | None, *options: str) -> subprocess.CompletedProcess[str]:

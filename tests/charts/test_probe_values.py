@@ -6,7 +6,7 @@ from charts.rendering import ARCHIVE, CHARTS, KEEPER_ARCHIVE
 from linux_only import find_lab_tool
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.mesh.federation.datacenter_values import probe_values
 from meshkit.mesh.federation.preflight.chart_values import create_chart_error
 

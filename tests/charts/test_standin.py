@@ -16,9 +16,9 @@ import yaml
 from charts.rendering import ADDRESSES
 from fakes.federation import OFFICIAL, described, officially
 from linux_only import find_lab_tool
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.clusters.backends.helm import HelmClient
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.deploy import helm_releases
 from meshkit.mesh.federation.charts.official import keys
 from meshkit.mesh.federation.datacenter_values import consul_values
@@ -36,7 +36,7 @@ def helm() -> HelmClient:
 
 def values(**theirs: Any) -> dict[str, Any]:
     """Return the Helm values that meshkit sets for the secondary, merged with a user's values."""
-    return merge(consul_values(FEDERATION, EKS, ADDRESSES), theirs)
+    return merge_values(consul_values(FEDERATION, EKS, ADDRESSES), theirs)
 
 
 def test_replacement_has_keys_of_official_chart() -> None:

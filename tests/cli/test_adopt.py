@@ -14,7 +14,7 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation, described, official_chart
 from fakes.installations import CHART, Made, create_intermediate, install, values
 from fakes.wan import MANAGEMENT
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import future_certificates, runner, shared_state
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import State

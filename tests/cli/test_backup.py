@@ -16,7 +16,7 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup import archive
 from meshkit.mesh.federation.backup.create import KEPT, STEP

@@ -14,7 +14,7 @@ from meshkit import Fleet
 from meshkit.api import connectivity_runs, connectivity_steps
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.connectivity import workload
 from meshkit.diagnosis.connectivity.pod import program
 from meshkit.diagnosis.connectivity.results import Outcome

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.cli.consul import MAX_STDIN
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.consul_cli import ConsulCommand, Outcome, read_output
 
 Meshkit = Callable[..., Any]

@@ -12,8 +12,8 @@ import yaml
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion
-from meshkit.clusters import contexts
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters import context_names
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.federation.mesh_yaml.build import from_arguments
 
 ARN = "arn:aws:eks:eu-west-1:123456789012:cluster/prod"
@@ -60,7 +60,7 @@ def kubeconfig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_context_is_found_by_name_platform_or_part(word: str, context: str) -> None:
-    assert contexts.find_context(word) == context
+    assert context_names.find_context(word) == context
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ def test_context_is_found_by_name_platform_or_part(word: str, context: str) -> N
 )
 def test_ambiguous_word_is_refused(word: str, named: str) -> None:
     with pytest.raises(UsageError, match="matches 2 contexts") as caught:
-        contexts.find_context(word)
+        context_names.find_context(word)
     assert caught.value.message.endswith(named)
     assert caught.value.hint
 
@@ -81,12 +81,12 @@ def test_platform_with_two_clusters_is_ambiguous(tmp_path: Path, monkeypatch: py
     other = ARN.replace("prod", "stage")
     monkeypatch.setenv("KUBECONFIG", write(tmp_path / "config", SERVERS | {other: "https://192.0.2.2"}))
     with pytest.raises(UsageError, match=f'"eks" matches 2 contexts: {ARN}, {other}'):
-        contexts.find_context("eks")
+        context_names.find_context("eks")
 
 
 def find_datacenters(clusters: list[str], members: dict[str, str] | None = None) -> dict[str, str]:
     """Return the contexts by datacenter, as ``meshkit federate`` finds them."""
-    found = from_arguments(clusters, find_context=contexts.find_context, members=members, known=["mesh"])
+    found = from_arguments(clusters, find_context=context_names.find_context, members=members, known=["mesh"])
     return {dc.name: dc.context for dc in found.datacenters}
 
 

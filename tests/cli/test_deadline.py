@@ -9,7 +9,7 @@ from cli.test_backup import lose_primary
 from fakes.federation import officially
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import future_certificates, manifests, runner, server_reload
 from meshkit.mesh.federation.backup import archive

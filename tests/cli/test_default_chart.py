@@ -11,7 +11,7 @@ from fakes.backends import replace_backends
 from fakes.federation import OFFICIAL, official_chart, predate_default_consul
 from fakes.network import DROPPED
 from meshkit import Fleet, MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation.charts.official import chart_versions, pod_webhook
 

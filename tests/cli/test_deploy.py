@@ -15,8 +15,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.files import formats
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.deployer import ReleaseName
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref, ReleaseName
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import object_drift, records
 from meshkit.deploy.records import Record

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.releases import NAMES, FakeReleases, FakeTraffic
 from meshkit.base.errors import ForbiddenError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from meshkit.services.rollouts import caller_limits
 

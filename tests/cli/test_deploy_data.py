@@ -10,8 +10,7 @@ from fakes.releases import FakeReleases, edit
 from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Installation, Ref, ReleaseName
 from meshkit.deploy import records
 from meshkit.deploy.revisions import Revisions
 

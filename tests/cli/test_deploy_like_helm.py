@@ -10,7 +10,7 @@ from fakes.deployer import create_objects
 from fakes.releases import FakeReleases
 from meshkit import Fleet
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 DEPLOY = "deploy backend --name backend -n shop --context aks --yes"
 CANARY = "c4nary-Value"

@@ -7,7 +7,7 @@ import pytest
 from fakes.faults import Killer
 from fakes.members import create_stateful_set
 from fakes.releases import NAMES, FakeReleases, FakeTraffic
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 EXPOSE = [{"service": f"db-{name}"} for name in NAMES]
 

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from fakes.releases import FakeReleases, FakeTraffic
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 ENTRY = {"service": "backend", "to": ["aks/front"]}
 

@@ -11,7 +11,7 @@ from fakes.faults import Killer
 from fakes.releases import FakeReleases, edit
 from fakes.workloads import Rollout
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.clusters.backends.client_protocols import Installation, ReleaseName
 
 
 class Driver:

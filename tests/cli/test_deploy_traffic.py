@@ -8,7 +8,7 @@ import yaml
 
 from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, FakeTraffic, list_kills
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose import meter
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.pod.proxy_names import NO_PODS, REFUSED, RULES

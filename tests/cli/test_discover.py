@@ -13,7 +13,7 @@ import yaml
 from base.platforms import nodes
 from fakes.federation import FakeFederation
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 Meshkit = Callable[..., Any]
 

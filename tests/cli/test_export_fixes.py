@@ -12,10 +12,9 @@ from diagnosis.trace.exposed.test_continuation import create
 from diagnosis.trace.plain.test_diagnosis import BACKEND, POD
 from fakes.exports import HTTP
 from meshkit.api.traces import tracers
-from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.base.model.exposure import PROXY_LABELS, SHARED_NAMESPACE
 from meshkit.base.model.problems import Problem
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.exposed.collect import survey

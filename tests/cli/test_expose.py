@@ -10,7 +10,7 @@ import yaml
 from fakes.faults import Killed, Killer
 from fakes.proxies import FakeProxies
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import NO_PODS, PROXY, RULES
 

@@ -15,7 +15,7 @@ from fakes.federation import dump_for_release
 from fakes.members import create_stateful_set
 from fakes.workloads import Rollout
 from meshkit import Fleet
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import permissions

@@ -10,7 +10,7 @@ from fakes.workloads import Rollout
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup import archive
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES

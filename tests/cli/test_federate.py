@@ -13,7 +13,7 @@ import pytest
 from base.platforms import nodes
 from fakes.federation import FakeFederation, described
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired import merge
 

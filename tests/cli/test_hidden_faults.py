@@ -10,7 +10,7 @@ import pytest
 from cli import test_trace_exposures
 from cli.test_verdict import FLOW, KEY, SERVICE, read_page, read_verdicts
 from fakes.exports import HTTP, FakeExports
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status

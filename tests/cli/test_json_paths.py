@@ -16,7 +16,7 @@ import pytest
 from compatibility import surface
 from fakes import dns, evidence, installations
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.collect import gather
 

@@ -9,7 +9,7 @@ from fakes.consul import FakeConsul
 from fakes.faults import Killer
 from fakes.federation import officially
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import future_certificates, runner
 from meshkit.mesh.federation.charts.official import application_pods
 from meshkit.mesh.federation.install import gateway_replacement

@@ -7,7 +7,7 @@ import pytest
 from fakes.federation import described
 from fakes.nodes import GRACE_S
 from fakes.proxies import FakeProxies
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.node_loss import NodeLostError

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from fakes.exports import FakeExports
-from meshkit.base.pod.errors import StatusError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.pod.log import StatusError
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_errors import create_status_error
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY

@@ -12,8 +12,8 @@ from fakes import dns
 from fakes.exports import FakeExports
 from fakes.loopback import FileContent
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.platforms.catalog import get_catalog
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.platforms.platform_catalog import get_catalog
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.dns import configuration, corefile, forwarding, manual_commands
 from meshkit.services.exports import verification

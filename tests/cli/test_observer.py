@@ -4,8 +4,8 @@ import pytest
 import yaml
 
 from meshkit.base.kubernetes import secret_text
-from meshkit.base.model.observer import NAME, NAMESPACE, TEAM
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE, TEAM
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.exports.manifests import create_object
 from meshkit.services.observer.credentials import SECRET

@@ -15,7 +15,7 @@ import pytest
 import typer
 
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.lease import TIME
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.state.state_directory import State

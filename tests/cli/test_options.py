@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import typer
 
-from meshkit.base.config import passphrases
 from meshkit.base.errors import UsageError
+from meshkit.base.files import inputs
 from meshkit.cli import terminal
 from meshkit.cli.terminal import ask_passphrase
 
@@ -26,7 +26,7 @@ from meshkit.cli.terminal import ask_passphrase
 def test_passphrase_is_file_without_last_newline(tmp_path: Path, content: bytes, expected: bytes) -> None:
     file = tmp_path / "passphrase"
     file.write_bytes(content)
-    assert passphrases.read_passphrase(file, {"MESHKIT_CA_PASSPHRASE": "other"}) == expected
+    assert inputs.read_passphrase(file, {"MESHKIT_CA_PASSPHRASE": "other"}) == expected
 
 
 @pytest.mark.parametrize(
@@ -39,19 +39,19 @@ def test_passphrase_is_file_without_last_newline(tmp_path: Path, content: bytes,
     ],
 )
 def test_passphrase_from_environment(environment: dict[str, str], expected: bytes | None) -> None:
-    assert passphrases.read_passphrase(None, environment) == expected
+    assert inputs.read_passphrase(None, environment) == expected
 
 
 @pytest.mark.parametrize("content", [b"", b"\n"])
 def test_empty_passphrase_file_is_refused(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "p").write_bytes(content)
     with pytest.raises(UsageError, match="is empty"):
-        passphrases.read_passphrase(tmp_path / "p", {})
+        inputs.read_passphrase(tmp_path / "p", {})
 
 
 def test_missing_passphrase_file_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="can't read the passphrase file"):
-        passphrases.read_passphrase(tmp_path / "nowhere", {})
+        inputs.read_passphrase(tmp_path / "nowhere", {})
 
 
 @pytest.mark.parametrize("answer", [True, False])

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from fakes.exports import FakeExports
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.programs import archive
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.programs import zip_archives
 from meshkit.mesh.federation import runner
 from meshkit.mesh.keeper.program import KEEPER, get_archive_name
 from meshkit.probes.control import agent_program
@@ -43,7 +43,7 @@ def aks(world, run):
 def change_zlib(monkeypatch):
     programs = (AGENT, KEEPER, proxy_objects.PROGRAM, workloads.PROGRAM)
     stored = {program: program.binary_data for program in programs}
-    monkeypatch.setattr(archive, "LEVEL", 1)
+    monkeypatch.setattr(zip_archives, "LEVEL", 1)
     for program in programs:
         other = replace(program)
         assert other.binary_data != stored[program]
@@ -83,7 +83,9 @@ def test_other_machine_repairs_labels_of_immutable_archives(aks, run, monkeypatc
     assert read_archives(aks) == archives
 
 
-@pytest.mark.parametrize("stored", [b"", b"PK", archive.write({"__main__.py": b""})], ids=["empty", "damaged", "old"])
+@pytest.mark.parametrize(
+    "stored", [b"", b"PK", zip_archives.write({"__main__.py": b""})], ids=["empty", "damaged", "old"]
+)
 def test_archive_with_other_files_is_replaced(aks, run, stored):
     archives = read_archives(aks)
     for name, key in ((PROGRAM_MAP, "program.zip"), (CONTROLLER, "controller.zip")):

@@ -8,7 +8,7 @@ import pytest
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases, FakeTraffic
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.routed_services import PODS_LABEL
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.planning.objects import LAST_APPLIED

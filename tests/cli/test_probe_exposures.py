@@ -7,8 +7,15 @@ import pytest
 from cli import test_trace_exposures
 from meshkit.api.exposure_probes import entries, imports
 from meshkit.base.errors import UsageError
-from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
-from meshkit.base.model.shared_exposure import STANDARD_ZONE, SharedExposure, list_shared_places
+from meshkit.base.model.exposure import (
+    STANDARD_ZONE,
+    ExposedPort,
+    Exposure,
+    Place,
+    SharedExposure,
+    Source,
+    list_shared_places,
+)
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import runs
 from meshkit.probes.plain.agents import Agent

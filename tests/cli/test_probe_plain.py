@@ -10,7 +10,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.kubeconfig import write_kubeconfig
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.mesh.federation import runner
 from meshkit.probes.plain import load_balancers

@@ -10,7 +10,7 @@ from fakes.faults import Killer
 from fakes.federation import officially
 from fakes.promotions import NAMES, PARTS
 from meshkit.base.errors import RejectedError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import manifests, runner

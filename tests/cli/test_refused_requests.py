@@ -19,7 +19,7 @@ from fakes.shop import create_shop
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import app, terminal
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.probes.pod.recent import COLUMNS

@@ -12,7 +12,7 @@ from fakes.wan import MANAGEMENT
 from meshkit import Fleet
 from meshkit.api import widenings
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.charts.official import chart_versions
 
 GATEWAY = Ref("Service", "meshkit-mesh-gateway", "consul")

@@ -7,8 +7,8 @@ import yaml
 
 from fakes.exports import HTTP, FakeExports
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.exports import definitions, removal
 from meshkit.services.exports.preflight import GKE_IMPORTS

@@ -7,7 +7,7 @@ import pytest
 
 from fakes.proxies import FakeProxies
 from meshkit import __version__
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import PROXY, VERSION
 

@@ -15,9 +15,9 @@ import pytest
 import typer
 from rich.console import Console
 
+from meshkit.base import redaction
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
-from meshkit.base.redaction import messages
 from meshkit.cli import console, narration
 from meshkit.mesh.federation.state import state_directory
 from meshkit.report import formatting
@@ -100,7 +100,7 @@ def test_text_stays_text(capsys: pytest.CaptureFixture[str], show: Callable[[str
 
 @pytest.mark.parametrize("show", STDERR)
 def test_stderr_is_redacted(capsys: pytest.CaptureFixture[str], show: Callable[[str], object]) -> None:
-    messages.remember(SECRET)
+    redaction.remember(SECRET)
     with console.guarded():
         show(f"refused {SECRET} at https://me:hunter22@proxy")
     assert "refused <redacted: credential> at https://me:<redacted: password in a URL>@proxy" in capsys.readouterr().err

@@ -15,8 +15,8 @@ from meshkit.api.traces import federated, resolution, tracers
 from meshkit.api.traces.paths import SidecarPath
 from meshkit.base.errors import UnreachableError
 from meshkit.base.model.exposure import Place
-from meshkit.base.model.nodes import LostNode
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.federation_state import LostNode
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.common.consul_values import Rule

@@ -9,7 +9,7 @@ import pytest
 from fakes.evidence import healthy
 from meshkit.api.traces import resolution, tracers
 from meshkit.api.traces.headers import read_headers
-from meshkit.base.redaction.messages import redact
+from meshkit.base.redaction import redact
 from meshkit.diagnosis.trace.common.headers import MAX_BYTES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 

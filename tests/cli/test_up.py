@@ -14,7 +14,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import ignore
 from meshkit.base.model.changes import Change
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.consul.names import SERVER_SELECTOR
 from meshkit.mesh.federation.state.state_directory import State

@@ -10,7 +10,7 @@ from cli.test_trace_exposures import CALLER, EXPOSE, POD, SERVER
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
 from meshkit.base.model.problems import Problem
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health import catalog
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.mesh.checks.check import Check

@@ -14,9 +14,9 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import clients, lazy_values
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.lazy_values import Once
+from meshkit.clusters import clients, concurrent_calls
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.concurrent_calls import Once
 from meshkit.mesh.federation import connections, runner
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import datacenters, gateways, trust
@@ -188,7 +188,7 @@ def test_concurrent_callers_share_error(monkeypatch: pytest.MonkeyPatch) -> None
             assert asked.acquire(timeout=10)
         raise UnreachableError("hangs", scope=name)
 
-    monkeypatch.setattr(lazy_values, "Future", Watched)
+    monkeypatch.setattr(concurrent_calls, "Future", Watched)
     once = Once(make)
 
     def ask() -> None:

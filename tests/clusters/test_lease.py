@@ -4,7 +4,7 @@ import pytest
 
 from fakes.fleet import create_session
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.lease import Lease
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from fakes.kube import FakeCluster
 from meshkit.clusters import spreading
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 ZONE = "topology.kubernetes.io/zone"
 TAINT = {"key": "gpu", "value": "yes", "effect": "NoSchedule"}

@@ -209,7 +209,7 @@ def find_agent_names() -> Names:
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
     documented = r"meshkit_(?:traffic|exposure|proxy|keeper|gateway|controller)_[a-z_]+"
     yield "metrics", search("docs/reference/metrics.md", documented)
-    for files in (agent, "meshkit/base/pod/tasks.py"):
+    for files in (agent, "meshkit/base/pod/pod_tasks.py"):
         yield "labels", search(files, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
     yield "routes agent", search("meshkit/probes/pod/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from meshkit.base.errors import MeshkitError, RejectedError
-from meshkit.clusters.backends.base.consul import AnonymousRequest, Consul
+from meshkit.clusters.backends.client_protocols import AnonymousRequest, Consul
 from meshkit.mesh.pki import inspect
 from meshkit.mesh.pki.material import GossipKey
 

@@ -3,8 +3,7 @@
 import threading
 from dataclasses import replace
 
-from meshkit.clusters.backends.base.deployer import Installation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Installation, Ref
 from meshkit.deploy import differences, post_renderer, rendered_objects, routed_services
 from meshkit.deploy.revisions import Revisions
 

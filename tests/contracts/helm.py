@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.helm import Helm, InstalledChart
+from meshkit.clusters.backends.client_protocols import Helm, InstalledChart
 
 NAME = "mesh-probe"
 Probe = tuple[Path, dict[str, Any]]

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
-from meshkit.clusters.backends import kube_lists
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
+from meshkit.clusters.backends import kube_client
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission, Ref
 from meshkit.lab.waiting import wait_until
 
 
@@ -65,7 +65,7 @@ class KubeContract:
     def test_list_returns_chosen_fields_of_all_pages(
         self, kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(kube_lists, "SMALL_PAGE", 2)
+        monkeypatch.setattr(kube_client, "SMALL_PAGE", 2)
         for name in "abcde":
             kube.apply(config_map(name, namespace, key=name, other="x" * 100_000))  # large enough for gzip
         found = kube.list("ConfigMap", namespace, selector="app=contract", only=("data.key", "spec.missing"))

@@ -6,7 +6,7 @@ import pytest
 
 from contracts.consul import ConsulContract
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.federation import runner
 
 

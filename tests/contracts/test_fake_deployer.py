@@ -5,7 +5,7 @@ import pytest
 from contracts.deployer import DeployerContract
 from fakes.deployer import FakeDeployer, create_chart
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.deployer import ReleaseName
+from meshkit.clusters.backends.client_protocols import ReleaseName
 
 
 class TestFakeDeployer(DeployerContract):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 RULE = re.compile(r'(\w+?)(_prefix)?(?: "([^"]*)" \{ policy)? = "(\w+)"(?: intentions = "\w+")?')
 IDENTITY = """

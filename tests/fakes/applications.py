@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 
 def inject(cluster: FakeCluster, name: str, ca: str = "", owner: str = "") -> Manifest:

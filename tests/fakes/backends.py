@@ -13,7 +13,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Event, Observer
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.federation import connections
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_directory import State

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from fakes.loopback import FileContent
 from meshkit.base.kubernetes import is_ready
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 if TYPE_CHECKING:
     from fakes.kube import FakeCluster

@@ -11,8 +11,8 @@ from time import monotonic
 from typing import Any
 
 from meshkit.base.errors import ForbiddenError, MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs.program import LOADER
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs.pod_program import LOADER
 from meshkit.diagnosis.capture.live.container import PROGRAM
 from meshkit.diagnosis.capture.packet import Packet
 from meshkit.diagnosis.capture.pod import wire

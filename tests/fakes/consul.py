@@ -15,8 +15,7 @@ from fakes.wan import FakeWan, Store
 from fakes.workloads import SERVER_ADDRESS
 from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
 from meshkit.base.files.spool import Content
-from meshkit.clusters.backends.base.consul import AnonymousRequest, Keyring, Member
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import AnonymousRequest, Keyring, Manifest, Member
 from meshkit.mesh.consul import config_entries
 
 GATEWAY_PORT = 443

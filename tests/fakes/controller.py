@@ -13,7 +13,7 @@ from fakes.kube import FakeCluster
 from fakes.reconcile import reconcile
 from fakes.wan import FakeWan
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.charts.official import resources
 
 INJECTOR = "consul-connect-injector"

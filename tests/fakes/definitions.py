@@ -7,7 +7,7 @@ from typing import Any
 
 from fakes import objects
 from meshkit.base.errors import MeshkitError, NotFoundError
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_paths import KINDS
 
 DEFINITION = "CustomResourceDefinition"

@@ -8,9 +8,8 @@ import tarfile
 
 from fakes.objects import without
 from fakes.workloads import Rollout
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import create_release_labels, get_value
+from meshkit.base.kubernetes import create_release_labels, get_value, merge_values
 from meshkit.deploy import post_renderer, rendered_objects
 from meshkit.deploy.losses import is_kept
 from meshkit.deploy.revisions import Revisions
@@ -154,7 +153,11 @@ class FakeDeployer:
         for ref, each in after.items():
             live = cluster.find(ref) if ref.kind in WITH_DATA else None
             rest = without(live, before.get(ref, {}), each) if live else {}
-            cluster.put(merge(merge(merge(rest, each), ownership), {"metadata": {"namespace": release.namespace}}))
+            cluster.put(
+                merge_values(
+                    merge_values(merge_values(rest, each), ownership), {"metadata": {"namespace": release.namespace}}
+                )
+            )
         rollout = Rollout(image_missing=bool({*re.findall(r":(missing\w*)", str(new))} - self.pushed))
         cluster.rollouts["Deployment", release.namespace, release.name] = rollout
 

@@ -6,10 +6,10 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from fakes.proxies import FakeProxies
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.base.pod.errors import StatusError
-from meshkit.base.pod.kubernetes import ApiClient
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.pod.log import StatusError
+from meshkit.base.pod.pod_kubernetes import ApiClient
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.services.exports.pod import documents
 from meshkit.services.exports.pod.inventory import WATCHES

@@ -12,10 +12,7 @@ from typing import Any, Literal
 
 from fakes.clock import FakeClock
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.clusters.backends.base.access import is_read
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Consul, Helm, Kube, is_read
 
 FOLDER_READS = {"read", "locked"}
 KUBECTL_VERBS = {"apply": ("patch", "create"), "forward": ("create",), "exec": ("create",)}

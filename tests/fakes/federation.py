@@ -26,7 +26,7 @@ from fakes.network import FakeNetwork
 from fakes.wan import FakeWan
 from meshkit.base.events import Event
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.lost_pods import NodeStates
+from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards
 from meshkit.mesh.consul import versions
 from meshkit.mesh.federation import state_refresh

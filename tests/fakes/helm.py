@@ -15,9 +15,8 @@ import yaml
 from fakes.definitions import DEFINITION
 from fakes.kube import FakeCluster, Rollout
 from meshkit.base.errors import MeshkitError
-from meshkit.base.yaml import loader as yaml_loader
-from meshkit.clusters.backends.base.helm import HelmRelease, InstalledChart
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.base.yaml import yaml_loader
+from meshkit.clusters.backends.client_protocols import HelmRelease, InstalledChart, Manifest, Ref
 
 Condition = Callable[[str], str]
 CONSUL_IMAGE = "docker.io/hashicorp/consul"

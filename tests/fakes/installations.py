@@ -13,9 +13,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from fakes.kube import FakeCluster
-from meshkit.base.config.helm_values import merge
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.client_protocols import Helm, Ref
 from meshkit.mesh.consul.values import Values
 from meshkit.mesh.pki import profiles
 from meshkit.mesh.pki.authority import Authority
@@ -67,7 +66,7 @@ def values(datacenter: str, **more: Any) -> Values:
         "server": {"replicas": 1},
         "connectInject": {"enabled": True, "default": True},
     }
-    return merge(base, more)
+    return merge_values(base, more)
 
 
 def install(cluster: FakeCluster, helm: Helm, made: Made, given: Values, *, with_key: bool = True) -> None:

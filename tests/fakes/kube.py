@@ -24,8 +24,8 @@ from fakes.objects import copied
 from fakes.volumes import SecretVolumes
 from fakes.workloads import Rollout
 from meshkit.base.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
-from meshkit.clusters.backends.base.kube import Execution, Manifest, Permission, Ref, Reply
-from meshkit.clusters.backends.kube_lists import METADATA_FIELDS, keep_fields
+from meshkit.clusters.backends.client_protocols import Execution, Manifest, Permission, Ref, Reply
+from meshkit.clusters.backends.kube_client import METADATA_FIELDS, keep_fields
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
 

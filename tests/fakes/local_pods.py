@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from meshkit.base.errors import DeadlineError, MeshkitError
-from meshkit.clusters.programs.program import LOADER
+from meshkit.clusters.programs.pod_program import LOADER
 
 MEMFD_SUBSTITUTE = """\
 import os, tempfile

@@ -8,7 +8,7 @@ from email.utils import format_datetime
 
 from fakes.clock import START
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.clusters.backends.base.kube import Reply
+from meshkit.clusters.backends.client_protocols import Reply
 from meshkit.mesh.consul import gateway_refusals
 from meshkit.mesh.consul.envoy import ADMIN_PORT
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from fakes.clock import START
 from fakes.objects import copied
 from meshkit.base.errors import RejectedError
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.pki import inspect, profiles
 from meshkit.mesh.pki.authority import Authority
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.charts.official.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
 
 REACHED, DROPPED = "http: server gave HTTP response to HTTPS client", "context deadline exceeded"

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from meshkit.base.errors import UnreachableError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 
 if TYPE_CHECKING:
     from fakes.clock import FakeClock

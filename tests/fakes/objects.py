@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 CLUSTER_SCOPED = frozenset({"Namespace", "Node", "StorageClass", "PersistentVolume"})
 UNCHANGING = frozenset({"endpoints", "serviceintentions", "proxydefaults", "servicedefaults"})

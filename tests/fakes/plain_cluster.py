@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fakes.definitions import definition
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 
 def define(kube: FakeCluster, kind: str, plural: str, group: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import deleted_data

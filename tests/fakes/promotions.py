@@ -9,7 +9,7 @@ import pytest
 from fakes.faults import Killed
 from fakes.kubeconfig import write_kubeconfig
 from fakes.proxies import FakeProxies
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.names import TOKENS
 from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.backup import archive

@@ -4,7 +4,7 @@ import json
 from functools import partial
 
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose.pod.proxy_names import (
     CONFIG_KEY,
     DRAINED,

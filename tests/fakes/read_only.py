@@ -10,10 +10,7 @@ from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.cli import terminal
-from meshkit.clusters.backends.base.access import is_read
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Consul, Helm, Kube, is_read
 
 
 def _list_writes(protocol):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fakes.wan import Store
 from meshkit.base.kubernetes import get_condition
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.charts.official import resources
 
 

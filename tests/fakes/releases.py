@@ -14,7 +14,7 @@ from fakes.deployer import FakeDeployer, create_chart
 from fakes.faults import Killed
 from fakes.proxies import FakeProxies
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.proxy_names import COUNTERS, DRAINED, NO_PODS, READY, RULES

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from fakes.objects import resource_of
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.names import KEEPER, TOKENS
 from meshkit.mesh.federation import connections
 from meshkit.mesh.keeper.pod import public_certificates

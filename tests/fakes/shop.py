@@ -11,7 +11,7 @@ from fakes import envoy
 from fakes.consul import TRUST_DOMAIN
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.kube import Manifest, Reply
+from meshkit.clusters.backends.client_protocols import Manifest, Reply
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from fakes.clock import FakeClock
 from fakes.loopback import FileContent
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 
 if TYPE_CHECKING:
     from fakes.kube import FakeCluster

@@ -23,7 +23,7 @@ from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster
 from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import images
 from meshkit.mesh.consul.config_entries import find_matching_intention, intentions
 from meshkit.mesh.pki import inspect

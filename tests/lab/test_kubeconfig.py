@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
+from meshkit.base.yaml import kubeconfig_yaml
 from meshkit.lab import kubeconfig
 
 Document = dict[str, Any]

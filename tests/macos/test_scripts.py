@@ -93,7 +93,7 @@ def test_setup_of_tools_needs_no_lab(checkout: Path, option: str, tools: str) ->
     assert option == "--tests" or "meshkit.lab.packages" not in calls
 
 
-@pytest.mark.parametrize("name", ["libraries.zip", "archive.py"])
+@pytest.mark.parametrize("name", ["libraries.zip", "zip_archives.py"])
 def test_setup_builds_again_if_libraries_of_pods_may_be_outdated(checkout: Path, name: str) -> None:
     changed = checkout / "meshkit/clusters/programs" / name
     changed.parent.mkdir(parents=True)

@@ -7,7 +7,7 @@ import pytest
 from fakes.backends import replace_backends
 from meshkit.base.events import ignore
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.provision import emptying, losses
 from meshkit.provision.records import Record

@@ -14,7 +14,7 @@ import yaml
 
 from fakes.federation import FakeFederation
 from linux_only import needs_linux
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import cluster_registry
 from meshkit.mesh.federation import markers, runner, shared_state
 from meshkit.mesh.federation.markers import Marker

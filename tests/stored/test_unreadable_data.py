@@ -16,7 +16,7 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import cluster_registry
 from meshkit.mesh.federation import runner, shared_state
 from meshkit.mesh.federation.desired import discover

@@ -13,7 +13,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.events import ignore
 from meshkit.base.kubernetes import create_namespace
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import records
 from meshkit.lab.waiting import wait_until

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ports import reserve_port
 
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.log import StatusError
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.pki import profiles

@@ -9,7 +9,7 @@ from datapath.access.servers import TOKEN, WAIT_S, wait_for
 from datapath.mesh import CALLER, Mesh
 
 from meshkit.base.errors import UnreachableError
-from meshkit.clusters.backends.consul.client import ConsulClient
+from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.probes.pod import config, mesh_certificate
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod import cached_values

@@ -9,7 +9,7 @@ from tracing.clock import shifted
 from tracing.processes import envoy_of
 from tracing.world import World
 
-from meshkit.base.model.clocks import is_skewed
+from meshkit.base.model.federation_state import is_skewed
 
 MINUTE_S, DAY_S = 60, 86400
 

@@ -13,7 +13,7 @@ from tracing.breaking.breakage import breakage
 from tracing.processes import frozen
 from tracing.world import World
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.pki import profiles
 from meshkit.mesh.pki.authority import Authority
 

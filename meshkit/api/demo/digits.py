@@ -18,12 +18,11 @@ from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Progress
 from meshkit.base.kubernetes import MANAGED
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.model.exposure import PROXY_LABELS, ExposeRequest, Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import deletion_plans, namespaces
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters import deletion_plans, own_namespaces
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul import placement
 from meshkit.mesh.federation import runner
@@ -141,7 +140,7 @@ def list_deletions(context: Context) -> list[Deletion]:
     """Return what ``uninstall`` deletes. Skip unreachable clusters."""
 
     def find(dc: Datacenter) -> list[Deletion]:
-        if not (namespace := namespaces.plan_deletion(context, dc.name, NAMESPACE)):
+        if not (namespace := own_namespaces.plan_deletion(context, dc.name, NAMESPACE)):
             return []
         here = replace(dc, namespace=NAMESPACE)
         releases = (helm_releases.plan_uninstall(context, here, name, CHART) for name in (FRONTEND, BACKEND))
@@ -160,7 +159,7 @@ def uninstall(context: Context) -> None:
     def delete(dc: Datacenter) -> None:
         for name in found[dc.name]:
             context.helm(dc.name).uninstall(name, NAMESPACE)
-        namespaces.delete_if_unused(context, dc.name, NAMESPACE, PROXY_LABELS)
+        own_namespaces.delete_if_unused(context, dc.name, NAMESPACE, PROXY_LABELS)
 
     context.each(delete, [dc for dc in context.clusters if dc.name in found])
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from meshkit.api.demo import digits
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.federation.state import state_directory
 
 MODULE = "meshkit.api.demo.page_server"

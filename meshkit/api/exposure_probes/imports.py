@@ -9,9 +9,19 @@ from dataclasses import dataclass
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.exposure import EVERYONE, NONE, ExposedPort, Exposure, Place, split_all
+from meshkit.base.model.exposure import (
+    EVERYONE,
+    NONE,
+    OWN_ZONE,
+    SHARED_NAMESPACE,
+    STANDARD_ZONE,
+    ExposedPort,
+    Exposure,
+    Place,
+    SharedExposure,
+    split_all,
+)
 from meshkit.base.model.federation import Federation
-from meshkit.base.model.shared_exposure import OWN_ZONE, SHARED_NAMESPACE, STANDARD_ZONE, SharedExposure
 from meshkit.probes.outages.addresses import get_address
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION

@@ -12,8 +12,8 @@ from meshkit.api.traces.imported import UNKNOWN_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
-from meshkit.base.process import hints
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.base.process import invocation
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.engine.cause import Finding, fill_placeholders
 from meshkit.diagnosis.trace.engine.result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed import continuation
@@ -105,7 +105,7 @@ class Continuation:
         servers = " and ".join(sorted({name for each in ports for name in each["peers"]}))
         command = f"meshkit trace {shlex.quote(str(self.source))} {shlex.quote(str(self.destination))}"
         need = "requests" if self.options.via == "objects" else "access to the federation and the serving cluster"
-        fix = hints.complete(f"repeat the trace with {need}: {command}")
+        fix = invocation.complete_hint(f"repeat the trace with {need}: {command}")
         handover = Handover(service, servers=servers or "another cluster or namespace", fix=fix)
         return continuation.stop_at_import(near, handover, reason)
 
@@ -142,7 +142,7 @@ def _blame(near: Diagnosis, code: str, fact: str, error: MeshkitError) -> Diagno
         datacenter=error.scope,
         fact=fact,
         text=error.message,
-        fix=hints.complete(error.hint),
+        fix=invocation.complete_hint(error.hint),
         severity="error",
     )
     return continuation.replace_cause(near, cause)
@@ -154,7 +154,7 @@ def _create_admission(path: ExposedPath, namespace: str) -> str:
         return ""
     services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
     command = f"meshkit expose create {services} --as {exposure.hostname} --allow-namespace {namespace}"
-    return hints.complete(f"admit namespace {namespace}: {command}")
+    return invocation.complete_hint(f"admit namespace {namespace}: {command}")
 
 
 def _get_name(service: PathService) -> str:
@@ -167,5 +167,5 @@ def _create_handover(context: Context, service: PathService, paths: Sequence[Exp
     fix = fill_placeholders(READ_LOGS, {"kubectl": command, "application": path.application})
     servers = " and ".join(sorted({str(each.home) for each in paths}))
     return Handover(
-        service, servers, f"read the application's log on {path.host}" if path.host else hints.complete(fix)
+        service, servers, f"read the application's log on {path.host}" if path.host else invocation.complete_hint(fix)
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.engine.result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed.collect import imports
 from meshkit.diagnosis.trace.exposed.names import parse_host

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from meshkit.api.python_arguments import Duration, File
 from meshkit.api.traces.headers import read_headers
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.base.errors import UsageError
 from meshkit.base.files import inputs as input_files
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions, Via
 
 MAX_CA_BYTES = input_files.MIB
@@ -40,9 +40,9 @@ def parse_options(  # noqa: PLR0913 - the options of the command
         via,
         image=image or DEFAULT_IMAGE,
         ca=_read_ca(Path(ca_file)) if ca_file else "",
-        timeout_s=duration.parse_option("--timeout", timeout, duration.MIN_TIMEOUT_S, MAX_TIMEOUT_S),
-        watch_s=duration.parse_option("--for", watch, least_s=0, most_s=MAX_WATCH_S),
-        idle_s=duration.parse_option("--idle", idle, least_s=0, most_s=MAX_IDLE_S),
+        timeout_s=units.parse_duration_option("--timeout", timeout, units.MIN_TIMEOUT_S, MAX_TIMEOUT_S),
+        watch_s=units.parse_duration_option("--for", watch, least_s=0, most_s=MAX_WATCH_S),
+        idle_s=units.parse_duration_option("--idle", idle, least_s=0, most_s=MAX_IDLE_S),
         connections=connections,
         headers=read_headers(headers),
     )

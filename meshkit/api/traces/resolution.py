@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE, Federation
 from meshkit.base.process import invocation
 from meshkit.clusters import clients
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, TraceOptions

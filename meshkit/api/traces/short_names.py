@@ -9,16 +9,16 @@ from contextlib import suppress
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
-from meshkit.base.platforms.catalog import get_catalog
+from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters import clients
-from meshkit.clusters.backends.kubeconfig_entries import (
+from meshkit.clusters.backends.kubeconfig_files import (
     NO_CONTEXTS_HINT,
     read_contexts,
     read_current_context,
     read_namespace,
 )
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters.context_names import find_context
 from meshkit.diagnosis.trace.arguments.plain_forms import ShortName, check_namespace
 from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target

@@ -13,8 +13,8 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails, PydanticCustomError
 
-from meshkit.base.config.names import LEGAL_NAME, MAX_NAME_LENGTH
-from meshkit.base.config.problem import MAX_PROBLEMS, Problem, Where
+from meshkit.base.config.config_files import MAX_PROBLEMS, Problem, Where
+from meshkit.base.config.datacenter_names import LEGAL_NAME, MAX_NAME_LENGTH
 from meshkit.base.config.wording import describe_unknown, format_value
 
 _OWN_MESSAGE = "own_message"

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.config import file
-from meshkit.base.config.problem import Problem
+from meshkit.base.config import config_files
+from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import UsageError
 
 _FORM = "pass NAME=VALUE, or NAME for any value: --tag env=prod"
@@ -26,10 +26,10 @@ def load() -> Mapping[str, Mapping[str, str]]:
     path = get_file()
     if not os.path.exists(path):  # noqa: PTH110 - Path.exists raises an error if a parent directory is private
         return {}
-    name, read = file.read(path, _EXAMPLE, can_be_empty=True)
+    name, read = config_files.read(path, _EXAMPLE, can_be_empty=True)
     data = {} if read.data is None else read.data
     if problems := [*read.problems, *_find_problems(data)]:
-        raise file.create_error(name, read, problems, _EXAMPLE)
+        raise config_files.create_error(name, read, problems, _EXAMPLE)
     return {context: tags or {} for context, tags in data.items()}
 
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 
 MAX_VALUE_LENGTH = 60
 """Maximum number of characters that an error quotes from an invalid value."""

@@ -1,11 +1,19 @@
-"""Read and decode files that users give, within a size limit. docs/reference/input-limits.md lists the limits."""
+"""Read the files that users give, including passphrases, within a size limit.
+
+A path can lead to an endless pipe or device, so each read stops one byte after its limit. No error contains a file's
+content. docs/reference/input-limits.md lists the limits.
+"""
 
 from __future__ import annotations
 
 import codecs
 import errno
+import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import BinaryIO
+
+from meshkit.base.errors import UsageError
 
 KIB = 1 << 10
 MIB = 1 << 20
@@ -42,3 +50,24 @@ def format_size(size: int) -> str:
     """Format a limit in the largest unit that divides it."""
     units = ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB"), (1, "bytes"))
     return next(f"{size // unit} {name}" for unit, name in units if size % unit == 0)
+
+
+MAX_PASSPHRASE_BYTES = MIB
+
+
+def read_passphrase(file: Path | None, environment: Mapping[str, str]) -> bytes | None:
+    """Return the passphrase from a file or the environment, or None."""
+    if file is None:
+        # Kubernetes Secrets from files often end with a newline.
+        return environment.get("MESHKIT_CA_PASSPHRASE", "").rstrip("\r\n").encode() or None
+    try:
+        content = read_limited(file, MAX_PASSPHRASE_BYTES)
+    except OSError as error:
+        raise UsageError(
+            f"can't read the passphrase file {file}: {error.strerror}",
+            hint=f"check the path and the file's permissions: ls -l {shlex.quote(str(file))}",
+        ) from error
+    passphrase = content.rstrip(b"\r\n")
+    if not passphrase:
+        raise UsageError(f"the passphrase file {file} is empty", hint="write the passphrase to the file")
+    return passphrase

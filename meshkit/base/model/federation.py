@@ -7,8 +7,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.base.model.exposure import ExposeRequest, Exposure, Place, ProxySettings
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE, SharedExposure, expose_controllers
+from meshkit.base.model.exposure import (
+    SHARED_NAMESPACE,
+    STANDARD_ZONE,
+    ExposeRequest,
+    Exposure,
+    Place,
+    ProxySettings,
+    SharedExposure,
+    expose_controllers,
+)
 
 DEFAULT_NAMESPACE = "consul"
 DEFAULT_FEDERATION = "mesh"

@@ -1,15 +1,135 @@
-"""Define the current state of a federation, and the results of its checks."""
+"""Define the current state of a federation, and the results of its checks.
+
+Readers fill one ``DatacenterState`` for each cluster: its servers, gateways and certificates, its clock, its lost
+nodes, and how long it works without a command. A part that can't be read has a field with the reason, so one
+unreachable cluster doesn't hide the others. Checks evaluate a ``FederationState`` without reading a cluster, and their
+results become part of it. The Python API returns these values, so their fields are public.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from meshkit.base.model.federation import DEFAULT_NAMESPACE, Promotion
-from meshkit.base.model.nodes import Crowding, LostNode
-from meshkit.base.model.renewal import Deadline, RenewalState, find_first
+
+MAX_SKEW_S = 30.0
+"""The largest difference between two clocks. It allows for slow responses, NTP and the seconds of Date headers."""
+
+
+class Skew(NamedTuple):
+    """The difference between the clocks of two clusters."""
+
+    behind: str
+    ahead: str
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"the clock of {self.behind} is {self.seconds:.0f} s behind that of {self.ahead}"
+
+
+def is_skewed(difference_s: float) -> bool:
+    """Return whether two clocks with this difference disagree."""
+    return abs(difference_s) > MAX_SKEW_S
+
+
+def find_skew(offsets_s: Mapping[str, float]) -> Skew | None:
+    """Return the largest difference if it is too large. The offsets are by cluster, and from any one clock."""
+    names = sorted(offsets_s, key=lambda name: offsets_s[name])
+    seconds = offsets_s[names[-1]] - offsets_s[names[0]] if names else 0.0
+    return Skew(names[0], names[-1], seconds) if is_skewed(seconds) else None
+
+
+MAX_NAMES = 5
+"""Maximum number of nodes or pods that a message names."""
+
+ReplicaGroup = Literal["servers", "gateways", "proxies"]
+
+
+@dataclass(frozen=True)
+class LostNode:
+    """A node that doesn't respond, with the pods of the mesh on it.
+
+    ``zone`` is empty if the node has none, or if the user may not read nodes. ``is_reported`` is whether Kubernetes
+    already reports the node as NotReady.
+    """
+
+    name: str
+    zone: str = ""
+    is_reported: bool = False
+    pods: tuple[str, ...] = ()
+
+    def __str__(self) -> str:
+        return f"node {self.name} in zone {self.zone}" if self.zone else f"node {self.name}"
+
+
+@dataclass(frozen=True)
+class Crowding:
+    """Replicas that all run on one node or in one zone, although they could use others.
+
+    ``pod`` is a replica that can move, or empty if moving one is unsafe. ``claims`` keep that pod where it is.
+    """
+
+    group: ReplicaGroup
+    namespace: str
+    replicas: int
+    domain: Literal["node", "zone"]
+    name: str
+    pod: str = ""
+    claims: tuple[str, ...] = ()
+
+
+def merge_lost_nodes(nodes: Iterable[LostNode]) -> tuple[LostNode, ...]:
+    """Return each node once with all its pods, sorted by name."""
+    merged: dict[str, LostNode] = {}
+    for node in nodes:
+        known = merged.get(node.name, node)
+        merged[node.name] = replace(node, pods=tuple(sorted({*known.pods, *node.pods})))
+    return tuple(merged[name] for name in sorted(merged))
+
+
+def describe_lost_nodes(nodes: Sequence[LostNode]) -> str:
+    """Return a message such as ``node aks-2 in zone b doesn't respond (pods: consul-server-1)``."""
+    parts = []
+    for zone in sorted({node.zone for node in nodes}):
+        names = [node.name for node in nodes if node.zone == zone]
+        noun = "node" if len(names) == 1 else "nodes"
+        parts.append(f"{noun} {_list_names(names)}" + (f" in zone {zone}" if zone else ""))
+    verb = "doesn't" if len(nodes) == 1 else "don't"
+    text = f"{' and '.join(parts)} {verb} respond"
+    pods = sorted(pod for node in nodes for pod in node.pods)
+    return f"{text} (pods: {_list_names(pods)})" if pods else text
+
+
+def _list_names(names: Sequence[str]) -> str:
+    more = len(names) - MAX_NAMES
+    return ", ".join(names[:MAX_NAMES]) + (f" and {more:,} more" if more > 0 else "")
+
+
+@dataclass(frozen=True)
+class Deadline:
+    """The time in UTC at which the mesh stops, unless you run ``command`` before. ``subject`` is what expires."""
+
+    at: datetime
+    subject: str
+    command: str
+
+
+@dataclass(frozen=True)
+class RenewalState:
+    """When a datacenter's server certificates end, and what keeps its keeper from renewing them."""
+
+    deadline: Deadline | None = None
+    keeper_problem: str = ""
+    lacks_certificates: bool = False
+
+
+def find_first_deadline(*deadlines: Deadline | None) -> Deadline | None:
+    """Return the first deadline, or None if any is unknown."""
+    known = [each for each in deadlines if each]
+    return min(known, key=lambda each: each.at, default=None) if len(known) == len(deadlines) else None
 
 
 @dataclass(frozen=True)
@@ -261,7 +381,7 @@ class FederationState:
         """Return when the mesh stops without a command, or None if a datacenter can't be read."""
         servers = (dc.renewal.deadline for dc in self.datacenters)
         proxies = (dc.consul.ca_deadline if dc.consul else None for dc in self.datacenters)
-        return find_first(*servers, *proxies)
+        return find_first_deadline(*servers, *proxies)
 
     @property
     def healthy(self) -> bool:

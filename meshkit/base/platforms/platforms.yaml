@@ -1,5 +1,5 @@
 # Kubernetes platforms: how to detect each one, and how it differs from others.
-# meshkit/base/platforms/catalog.py reads this file, and tests/base/platforms/test_catalog.py checks it.
+# meshkit/base/platforms/platform_catalog.py reads this file, and tests/base/platforms/test_platform_catalog.py checks it.
 #
 # platforms, in the order of detection:
 #   title         display name

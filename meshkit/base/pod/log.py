@@ -1,4 +1,9 @@
-"""Log events as JSON lines on stderr. Never log bodies, headers or environment variables, which may contain secrets."""
+"""Log the events and failures of a program in a pod, as JSON lines on stderr and without secrets.
+
+A failure is either expected or a bug. An expected one is a ``ProgramError``, whose text contains no secret, so the
+program may log it. Any other exception can contain tokens, keys or request data. The log gets only its types and its
+stack, and each stack at most once a minute. Never log bodies, headers or environment variables.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +14,27 @@ import time
 import traceback
 from collections.abc import Iterator
 from typing import Any
+
+
+class ProgramError(Exception):
+    """A failure whose text contains no secret, so that the program may log it."""
+
+
+class QueryError(ProgramError):
+    """A request for a page has an invalid query parameter."""
+
+
+class RequestError(ProgramError):
+    """A request got no complete response. The cause is the error of the socket or of ``http.client``."""
+
+
+class StatusError(ProgramError):
+    """A server responded with an HTTP status that is not a success."""
+
+    def __init__(self, text: str, status: int) -> None:
+        super().__init__(text)
+        self.status = status
+
 
 MAX_FRAMES = 40
 MAX_EXCEPTIONS = 10

@@ -7,7 +7,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Send
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Send
 
 A = 1
 NS = 2

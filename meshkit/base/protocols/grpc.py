@@ -10,7 +10,7 @@ from http import HTTPStatus
 from urllib.parse import unquote
 
 from meshkit.base.protocols import http2
-from meshkit.base.protocols.steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Outcome, decode
+from meshkit.base.protocols.exchange_steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Outcome, decode
 from meshkit.base.protocols.urls import HEALTH_CHECK
 
 FIELDS = (("te", "trailers"), ("content-type", "application/grpc"))

@@ -18,8 +18,8 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
-from meshkit.base.protocols.headers import Fields, find_value, override
-from meshkit.base.protocols.steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, Step
+from meshkit.base.protocols.exchange_steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, Step
+from meshkit.base.protocols.header_fields import Fields, find_value, override
 
 STREAM = 1
 FRAME_HEAD = 9

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from meshkit.base.protocols.steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, decode
+from meshkit.base.protocols.exchange_steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, decode
 
 HEAD = struct.Struct("<iiii")
 """The message's length, its ID, the ID of the request that it answers, and its operation."""

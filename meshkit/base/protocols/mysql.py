@@ -12,7 +12,7 @@ import struct
 from collections.abc import Generator
 from contextlib import suppress
 
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Send, Step, decode
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Send, Step, decode
 
 GREETING = re.compile(rb"(?s)..\x00\x00(\x0a[0-9]|\xff)")
 HEAD = 4

@@ -9,7 +9,17 @@ import struct
 from collections.abc import Generator
 from contextlib import suppress
 
-from meshkit.base.protocols.steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, StartTls, Step, decode
+from meshkit.base.protocols.exchange_steps import (
+    MAX_BYTES,
+    Answer,
+    Exchange,
+    Hello,
+    Inbox,
+    Send,
+    StartTls,
+    Step,
+    decode,
+)
 
 TLS_REQUEST = struct.pack("!II", 8, 80_877_103)
 VERSION = 3 << 16

@@ -6,7 +6,7 @@ import re
 from collections.abc import Generator
 from contextlib import suppress
 
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Send, Step, decode
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Send, Step, decode
 
 GREETING = re.compile(rb"-(ERR (wrong number|unknown command|max number|Protocol)|DENIED |NOAUTH |LOADING )")
 """The errors with which Redis refuses a connection, or a request in another protocol."""

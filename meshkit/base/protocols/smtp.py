@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from contextlib import suppress
 
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Send, decode
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Send, decode
 
 GREETING = re.compile(rb"(220|421|5[0-9][0-9])[ -]")
 MAX_LINES = 50

@@ -9,7 +9,7 @@ import re
 import struct
 from contextlib import suppress
 
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Receive, Send, decode
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Receive, Send, decode
 
 GREETING = re.compile(rb"SSH-|Exceeded MaxStartups|Not allowed at this time")
 """The version, and the lines with which OpenSSH drops a connection."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
-from meshkit.base.protocols.steps import TlsMode
+from meshkit.base.protocols.exchange_steps import TlsMode
 
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 MISSING_METHOD = "MeshkitTrace"

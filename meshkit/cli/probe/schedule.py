@@ -9,7 +9,7 @@ import typer
 
 from meshkit.base import denials
 from meshkit.base.compatibility.documents import add_old_fields
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.cli import console, outcomes, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command_classes import App
@@ -131,7 +131,7 @@ def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptio
 
 
 def _suggest(command: str, choice: ClusterChoice | None) -> str:
-    return hints.complete(f"run {command} {choice.options if choice else ''}".rstrip())
+    return invocation.complete_hint(f"run {command} {choice.options if choice else ''}".rstrip())
 
 
 @app.command(name="list")

@@ -1,1 +1,1 @@
-"""Connect to Kubernetes, Helm and Consul. ``base`` defines protocols, and the other modules implement them."""
+"""Connect to Kubernetes, Helm and Consul. ``client_protocols`` defines what the other modules implement."""

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from meshkit.base.errors import UnreachableError
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 
 WAN_PORT = 8302
 TIMEOUT_S = 5.0

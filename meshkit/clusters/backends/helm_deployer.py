@@ -17,10 +17,9 @@ from pyhelm3.errors import ReleaseNotFoundError
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.kubernetes import create_release_labels
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.backends.base.deployer import Installation, Integer, ReleaseName
-from meshkit.clusters.backends.helm import encode_values, get_apply_options, open_client
-from meshkit.clusters.backends.helm_command import DEADLINE_S, HelmCommand, limits
-from meshkit.clusters.backends.helm_failures import run_helm
+from meshkit.clusters.backends.client_protocols import Installation, Integer, ReleaseName
+from meshkit.clusters.backends.helm_client import encode_values, get_apply_options, open_client
+from meshkit.clusters.backends.helm_command import DEADLINE_S, HelmCommand, limits, run_helm
 
 PLUGINS_FROM = 4
 """The first major version of Helm whose post-renderers are plugins."""

@@ -1,4 +1,7 @@
-"""Read and merge kubeconfig files as kubectl does.
+"""Read and merge kubeconfig files as kubectl does, and list their contexts without creating clients.
+
+Each file is checked against the types of the fields that meshkit uses. The first entry with a name applies. The merged
+result is cached until a file changes, because parsing many contexts is slow.
 
 Errors name files, lines and fields, but never values. They have no cause, because libraries quote their input.
 https://kubernetes.io/docs/reference/config-api/kubeconfig.v1/
@@ -7,6 +10,7 @@ https://kubernetes.io/docs/reference/config-api/kubeconfig.v1/
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -15,8 +19,8 @@ from typing import Any
 
 from meshkit.base.errors import UsageError
 from meshkit.base.process import invocation
-from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
-from meshkit.base.yaml.kubeconfig import CHECK
+from meshkit.base.yaml import kubeconfig_yaml
+from meshkit.base.yaml.kubeconfig_yaml import CHECK
 
 DEFAULT = "~/.kube/config"
 
@@ -146,3 +150,51 @@ def _select(value: Any, shape: Any, path: str, where: str) -> Any:
     if kind is str and "\0" in value:
         raise UsageError(f"the kubeconfig {path} is invalid: {where.lstrip('.')} contains a NUL character", hint=CHECK)
     return value
+
+
+NO_CONTEXTS_HINT = (
+    "set KUBECONFIG to a file that works with kubectl. If you have no clusters yet, create them with meshkit up, "
+    "or try meshkit on this machine: meshkit demo"
+)
+
+_PASSWORD_OR_QUERY = re.compile(r"(?:(?<=://)|^(?!\w+://)).*@|[?#].*", re.DOTALL)
+
+
+@dataclass(frozen=True)
+class ContextEntry:
+    """A kubeconfig context. ``login`` is the name of its credential plugin, ``file`` the path of the kubeconfig."""
+
+    name: str
+    server: str = ""
+    login: str = ""
+    file: str = ""
+
+
+def read_contexts(files: str = "", *, strict: bool = False) -> tuple[ContextEntry, ...]:
+    """Return the contexts of the given files in order (default: the files in KUBECONFIG, or ``~/.kube/config``).
+
+    Skip invalid files, or raise UsageError for them with ``strict``.
+    """
+    merged = merge(files)
+    if strict and merged.errors:
+        raise merged.errors[0]
+    found = []
+    for name, context in merged.contexts.items():
+        cluster = merged.clusters.get(context.fields.get("cluster", ""), Entry()).fields
+        user = merged.users.get(context.fields.get("user", ""), Entry()).fields
+        server = _PASSWORD_OR_QUERY.sub("", cluster.get("server", ""))
+        found.append(ContextEntry(name, server, user.get("exec", {}).get("command", ""), context.file))
+    return tuple(found)
+
+
+def read_current_context() -> str:
+    """Return the context that kubectl uses by default, or an empty string if the kubeconfig has no such context."""
+    merged = merge()
+    if merged.current and merged.current[0] in merged.contexts:
+        return merged.current[0]
+    return ""
+
+
+def read_namespace(context: str) -> str:
+    """Return the namespace that kubectl uses by default in a context."""
+    return merge().contexts.get(context, Entry()).fields.get("namespace") or "default"

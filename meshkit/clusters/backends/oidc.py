@@ -15,13 +15,19 @@ from urllib.parse import quote_plus, urlencode
 
 import urllib3
 
+from meshkit.base import redaction
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.base.redaction import messages
-from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
-from meshkit.clusters.backends import kube_errors, kubeconfig_files, proxy, tls
+from meshkit.base.yaml import kubeconfig_yaml
+from meshkit.clusters.backends import api_proxies, kube_errors, kubeconfig_files, tls_connections
 from meshkit.clusters.backends.api_server import Endpoint, create_pool
-from meshkit.clusters.backends.credentials import Credential, check_header, create_entry_error, encode_basic, read_data
 from meshkit.clusters.backends.kubeconfig_files import Entry
+from meshkit.clusters.backends.static_credentials import (
+    Credential,
+    check_header,
+    create_entry_error,
+    encode_basic,
+    read_data,
+)
 
 EARLY_S = 10
 """The time before its expiration at which kubectl refreshes a token."""
@@ -76,7 +82,7 @@ class OidcLogin:
             raise self._create_error("the identity provider rejected the refresh token")
         refresh_token = str(answer.get("refresh_token") or form["refresh_token"])
         tokens = {"id-token": answer["id_token"], "refresh-token": refresh_token}
-        messages.remember(*tokens.values())
+        redaction.remember(*tokens.values())
         self._config |= tokens
         _save(self._user, tokens)
 
@@ -85,7 +91,7 @@ class OidcLogin:
         ca = read_data(self._context, replace(self._user, fields=self._config), "idp-certificate-authority")
         headers = {"Content-Type": "application/x-www-form-urlencoded"} | ({"Authorization": login} if login else {})
         try:
-            with create_pool(Endpoint(url, proxy.choose(url, "")), tls.create_context(ca)) as pool:
+            with create_pool(Endpoint(url, api_proxies.choose(url, "")), tls_connections.create_context(ca)) as pool:
                 response = pool.request(
                     "POST" if form else "GET",
                     url,

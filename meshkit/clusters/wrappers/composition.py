@@ -11,18 +11,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from meshkit.base.model.deletions import Approvals
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Kube
-from meshkit.clusters.backends.observer import ObserverClient
-from meshkit.clusters.lost_pods import NodeStates
-from meshkit.clusters.wrappers.deletions import GuardedHelm, GuardedKube
-from meshkit.clusters.wrappers.leases import LeasedConsul, LeasedHelm, LeasedKube
-from meshkit.clusters.wrappers.lost_nodes import NodeAwareKube
-from meshkit.clusters.wrappers.observed import ObservedKube
-from meshkit.clusters.wrappers.reconnections import FailoverConsul, ReconnectingConsul
+from meshkit.base.model.changes import Approvals
+from meshkit.clusters.backends.client_protocols import Consul, Helm, Kube
+from meshkit.clusters.backends.observer_client import ObserverClient
+from meshkit.clusters.node_states import NodeStates
+from meshkit.clusters.wrappers.fallback_paths import FailoverConsul, NodeAwareKube, ObservedKube, ReconnectingConsul
 from meshkit.clusters.wrappers.shared_reads import SharingKube
+from meshkit.clusters.wrappers.write_guards import GuardedHelm, GuardedKube, LeasedConsul, LeasedHelm, LeasedKube
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -17,10 +17,10 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.clusters.backends.base.clock import Clock
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.clusters.wrappers.kube import KubeWrapper
+from meshkit.clusters.wrappers.wrapper_bases import KubeWrapper
 
 MAX_AGE_S = 2.0
 """The time after a request's start in which its result is shared."""

@@ -7,7 +7,7 @@ from contextlib import suppress
 from meshkit.base.errors import ConflictError, MeshkitError, UsageError
 from meshkit.base.kubernetes import MANAGED, get_value, kubectl
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.context import Context

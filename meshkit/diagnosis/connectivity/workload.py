@@ -11,11 +11,11 @@ from typing import Any, cast
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import MANAGED, is_ready
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.pods import get_unready_reason
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.pod_problems import get_unready_reason
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.pod_program import Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.connectivity.pod.program import PORT, Response
 from meshkit.diagnosis.connectivity.scratch import NAMESPACE
 from meshkit.mesh.federation import datacenter_values
@@ -90,7 +90,7 @@ def _create_object(version: str, kind: str, **fields: Any) -> Manifest:
 def _create_template(federation: Federation, dc: Datacenter) -> Manifest:
     """Return a pod with the image and the placement of the mesh probe. It has the agent too, so it can send probes."""
     probe = datacenter_values.probe_values(federation, dc, "")
-    container = specs.create_container(
+    container = pod_specs.create_container(
         AGENT_CONTAINER,
         image=probe.get("imagePython") or DEFAULT_IMAGE,
         imagePullPolicy=probe.get("imagePullPolicy") or "IfNotPresent",
@@ -100,7 +100,7 @@ def _create_template(federation: Federation, dc: Datacenter) -> Manifest:
         readinessProbe={"tcpSocket": {"port": PORT}, "periodSeconds": 1, "timeoutSeconds": 5},
         volumeMounts=[PROGRAM.create_mount(), AGENT.create_mount()],
     )
-    return specs.create_template(
+    return pod_specs.create_template(
         [container],
         labels=LABELS,
         terminationGracePeriodSeconds=1,

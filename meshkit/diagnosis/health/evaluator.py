@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import fields, replace
 from datetime import UTC, datetime
 
-from meshkit.base.model.exposure import NONE
+from meshkit.base.model.exposure import NONE, expose_controllers
 from meshkit.base.model.federation_state import (
     WORST_FIRST,
     CheckResult,
@@ -16,7 +16,6 @@ from meshkit.base.model.federation_state import (
     ListedSeverity,
     Verdict,
 )
-from meshkit.base.model.shared_exposure import expose_controllers
 from meshkit.diagnosis.health import exposures
 from meshkit.diagnosis.health.catalog import select_checks
 from meshkit.diagnosis.health.consequences import Detection, find_causes

@@ -6,9 +6,8 @@ from collections.abc import Collection
 from functools import partial
 
 from meshkit.base import denials
-from meshkit.base.model.exposure import NONE
+from meshkit.base.model.exposure import NONE, SHARED_NAMESPACE, expose_controllers
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, expose_controllers
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM, create_hint

@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.consul import envoy, gateway_refusals
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context

@@ -14,7 +14,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.diagnosis.support.document import File, UnavailableItem
 from meshkit.mesh.consul import envoy

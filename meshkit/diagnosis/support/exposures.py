@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.exposure import Place
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.diagnosis.support.clusters import describe_objects, dump_json, get_plural, read_logs
 from meshkit.diagnosis.support.document import File, UnavailableItem
 from meshkit.mesh.federation.context import Context

@@ -22,8 +22,7 @@ import meshkit
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Progress
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.diagnosis.health import doctor, reader
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.support import clusters, exposures

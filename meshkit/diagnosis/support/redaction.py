@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from meshkit.base.redaction import messages, secret_patterns
-from meshkit.base.redaction.known_secrets import KnownSecrets
+from meshkit.base import redaction, secret_patterns
+from meshkit.base.redaction import KnownSecrets
 
 
 class Redactor:
@@ -22,9 +22,9 @@ class Redactor:
 
     def clean(self, text: str) -> str:
         """Return the text with each secret replaced by its name."""
-        text = messages.replace_remembered(self._known.replace(text, self._mark), self._mark)
+        text = redaction.replace_remembered(self._known.replace(text, self._mark), self._mark)
         return secret_patterns.replace(text, self._mark)
 
     def _mark(self, name: str) -> str:
         self.counts[name] += 1
-        return messages.format_mark(name)
+        return redaction.format_mark(name)

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass, replace
 from typing import Any
 
+from meshkit.base.config import units
 from meshkit.base.errors import UsageError
-from meshkit.base.model import rates
 
 # Smallest and largest MTU of a link in bytes. All hosts must accept 576 bytes (RFC 791).
 MTU_MINIMUM = 576
@@ -79,7 +79,7 @@ def parse_rate(text: str) -> float:
     if text.strip() in {"off", "0"}:
         return 0.0
     try:
-        return rates.parse_rate(text)
+        return units.parse_rate(text)
     except UsageError as error:
         raise UsageError(error.message, hint=f"{error.hint}. To remove the limit, use: --rate off") from error
 

@@ -13,7 +13,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.clusters.backends.base.consul import AnonymousRequest
+from meshkit.clusters.backends.client_protocols import AnonymousRequest
 from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
 from meshkit.mesh.checks.vulnerabilities import VULNERABLE

@@ -14,7 +14,7 @@ from meshkit.base import denials
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation_state import WORST_FIRST, CheckResult, DatacenterState, FederationState, Verdict
 from meshkit.base.model.problems import BREAKING, Problem, Severity
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 
 Needs = Literal["nothing", "cluster", "certificates", "consul"]
 S_contra = TypeVar("S_contra", bound=FederationState, contravariant=True)
@@ -112,7 +112,7 @@ def fill_fix(fix: str, problems: Sequence[Problem], state: FederationState) -> s
     first = next(named, None)
     context, namespace = (first.context, first.namespace) if first else ("CONTEXT", "NAMESPACE")
     service = next((each.names["service"] for each in problems if each.names.get("service")), "SERVICE")
-    return hints.complete(fill_placeholders(fix, context, namespace, service))
+    return invocation.complete_hint(fill_placeholders(fix, context, namespace, service))
 
 
 def fill_placeholders(

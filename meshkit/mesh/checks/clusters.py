@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base import denials
-from meshkit.base.model.clocks import find_skew
-from meshkit.base.model.federation_state import FederationState
+from meshkit.base.model.federation_state import FederationState, find_skew
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.mesh.checks.check import UNREADABLE_HINT, Check, create_unreadable
 

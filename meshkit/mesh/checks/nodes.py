@@ -6,14 +6,19 @@ from collections.abc import Collection
 from functools import partial
 
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.federation_state import DatacenterState, FederationState
-from meshkit.base.model.nodes import Crowding, Group, describe_lost
+from meshkit.base.model.federation_state import (
+    Crowding,
+    DatacenterState,
+    FederationState,
+    ReplicaGroup,
+    describe_lost_nodes,
+)
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.mesh.checks.check import Check
 
-NOUNS: dict[Group, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
-SERVERS: tuple[Group, ...] = ("servers",)
-REPLICAS: tuple[Group, ...] = ("gateways", "proxies")
+NOUNS: dict[ReplicaGroup, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
+SERVERS: tuple[ReplicaGroup, ...] = ("servers",)
+REPLICAS: tuple[ReplicaGroup, ...] = ("gateways", "proxies")
 SERVERS_FIRST = "first run at least three ready servers, so that one can move. List them: "
 
 
@@ -22,10 +27,10 @@ def _find_lost(state: FederationState) -> Problems:
         if dc.lost_nodes:
             command = f"{kubectl(dc.context)} describe node {dc.lost_nodes[0].name}"
             hint = f"start or replace the node; the mesh then recovers by itself. Check the node with: {command}"
-            yield Problem(f"{dc.name}: {describe_lost(dc.lost_nodes)}", dc.name, fix=hint)
+            yield Problem(f"{dc.name}: {describe_lost_nodes(dc.lost_nodes)}", dc.name, fix=hint)
 
 
-def _find_crowded(groups: Collection[Group], state: FederationState) -> Problems:
+def _find_crowded(groups: Collection[ReplicaGroup], state: FederationState) -> Problems:
     for dc in state.datacenters:
         for found in (each for each in dc.crowding or () if each.group in groups):
             where = f" in namespace {found.namespace}" if found.group == "proxies" else ""

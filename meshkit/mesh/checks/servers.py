@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul import upgrades

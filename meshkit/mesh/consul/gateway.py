@@ -14,7 +14,7 @@ from typing import Any
 
 from meshkit.base.kubernetes import Manifest, get_value, load_balancer_address
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_catalog, get_platform
+from meshkit.base.platforms.platform_catalog import get_catalog, get_platform
 from meshkit.mesh.consul import internal_gateway
 
 OPTIONS = "meshkit.dev/gateway"

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.programs.images import PYTHON
+from meshkit.clusters.programs.python_image import PYTHON
 from meshkit.mesh.consul import envoy_versions, versions
 
 _ENVOY = "envoyproxy/envoy"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_catalog, get_title
+from meshkit.base.platforms.platform_catalog import get_catalog, get_title
 
 
 def get_annotations(datacenter: Datacenter) -> dict[str, str]:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter
 
 
@@ -17,7 +16,7 @@ def enable(values: Mapping[str, Any]) -> dict[str, Any]:
     # refuses this key without the other two.
     if all(get_value(values, f"global.metrics.{key}") is not False for key in switches):
         switches["disableAgentHostName"] = True
-    return merge({"global": {"metrics": switches}}, values)
+    return merge_values({"global": {"metrics": switches}}, values)
 
 
 def create_probe_values(datacenter: Datacenter, *, server_token: str) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import yaml
 
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.yaml import loader as yaml_loader
+from meshkit.base.yaml import yaml_loader
 
 OS_LABEL = "kubernetes.io/os"
 LINUX = {OS_LABEL: "linux"}

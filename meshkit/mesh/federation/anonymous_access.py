@@ -15,7 +15,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import AnonymousRequest
+from meshkit.clusters.backends.client_protocols import AnonymousRequest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.checks.anonymous_access import Answer
 from meshkit.mesh.consul.names import SERVER_SELECTOR

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.platforms.catalog import Feature, get_catalog
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.platforms.platform_catalog import Feature, get_catalog
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 
 
 def read_features(kube: Kube) -> frozenset[str]:

@@ -12,18 +12,16 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.events import Observer, ignore
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.observer import Request
+from meshkit.base.model.observer_protocol import Request
 from meshkit.clusters import clients
 from meshkit.clusters.backends import name_resolution
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.backends.consul.client import ConsulClient
-from meshkit.clusters.backends.consul.relayed import RelayedConsul
-from meshkit.clusters.backends.consul.transport import TIMEOUT_S
-from meshkit.clusters.backends.observer import ObserverClient, Response
-from meshkit.clusters.lazy_values import Once
-from meshkit.clusters.lost_pods import NodeStates
+from meshkit.clusters.backends.consul_client import ConsulClient, RelayedConsul
+from meshkit.clusters.backends.consul_transport import TIMEOUT_S
+from meshkit.clusters.backends.observer_client import ObserverClient, Response
+from meshkit.clusters.concurrent_calls import Once
+from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards, connect_on_use
 from meshkit.mesh.consul.names import HTTPS_PORT, SERVER_SELECTOR
 from meshkit.mesh.federation import consul_access

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.pki.material import Token

@@ -10,9 +10,9 @@ from typing import ClassVar
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.clusters.backends.clock import SystemClock
-from meshkit.clusters.lost_pods import NodeStates
+from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.pod_problems import PodRules
 from meshkit.clusters.session import Session
 from meshkit.mesh.federation.pod_rules import CONSUL_PODS, is_mesh_pod

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul import gateway, images, metrics, placement
 from meshkit.mesh.consul.names import CA, CONSUL_RELEASE, probe_service
@@ -49,7 +49,7 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str, k
         },
         **metrics.create_probe_values(datacenter, server_token=get_chart(federation).metrics_token),
     }
-    return merge(values, datacenter.probe)
+    return merge_values(values, datacenter.probe)
 
 
 def _create_gateway_values(federation: Federation, datacenter: Datacenter) -> Values:

@@ -11,11 +11,10 @@ from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.renewal import Deadline, RenewalState, find_first
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.model.federation_state import Deadline, RenewalState, find_first_deadline
+from meshkit.clusters.backends.client_protocols import Consul, Kube, Ref
 from meshkit.clusters.concurrent_calls import call_together
-from meshkit.clusters.pods import PodError
+from meshkit.clusters.pod_problems import PodError
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import stored_certificates
 from meshkit.mesh.federation.context import Context
@@ -52,7 +51,7 @@ def limit_to_served(state: RenewalState, consul: Consul, datacenter: Datacenter)
     except MeshkitError:
         return replace(state, deadline=None)
     served = Deadline(end, f"the running servers' certificate in {datacenter.name}", "meshkit federate")
-    return replace(state, deadline=find_first(state.deadline, served))
+    return replace(state, deadline=find_first_deadline(state.deadline, served))
 
 
 def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
@@ -74,7 +73,7 @@ def find_deadline(context: Context) -> Deadline | None:
             partial(context.each, partial(_find_datacenter_deadline, context)),
             lambda: read_mesh_ca_deadline(context.consul(context.federation.primary.name)),
         )
-        return find_first(*found.values(), of_mesh)
+        return find_first_deadline(*found.values(), of_mesh)
     except MeshkitError as error:
         context.observe(Note(f"can't read when the certificates expire: {error.text}", error.scope))
         return None

@@ -11,7 +11,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import manifests, server_names
 from meshkit.mesh.federation.context import Context

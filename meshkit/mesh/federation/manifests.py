@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, find_difference
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import acl, gateway, names
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.pki.material import PrivateKey

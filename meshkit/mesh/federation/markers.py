@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from meshkit.base.config.names import LEGAL_NAME
+from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import LIGHT_CHART, Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
 
 

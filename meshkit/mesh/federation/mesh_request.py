@@ -8,7 +8,7 @@ from http import HTTPStatus
 from meshkit.base.errors import NoResponseError, UnreachableError
 from meshkit.base.kubernetes import is_ready_without
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.consul.values import upstream_ports
 from meshkit.mesh.federation.context import Context

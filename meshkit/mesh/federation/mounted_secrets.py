@@ -18,8 +18,8 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, Unr
 from meshkit.base.kubernetes import get_name, get_value, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.lost_pods import get_lost_node
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.node_states import get_lost_node
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBES_OBJECTS

@@ -8,7 +8,7 @@ from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import MANAGED, get_value, kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import markers
 from meshkit.mesh.federation.context import Context
 

@@ -13,10 +13,10 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.nodes import LostNode, describe_lost, merge_lost
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.model.federation_state import LostNode, describe_lost_nodes, merge_lost_nodes
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.lost_pods import list_lost_nodes
+from meshkit.clusters.node_states import list_lost_nodes
 from meshkit.mesh.consul.names import MESH_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.pod_rules import PROXY_SELECTOR
@@ -63,7 +63,7 @@ def find(context: Context, datacenters: Iterable[Datacenter]) -> Lost:
         except MeshkitError:  # a team may have rights only in its own namespaces
             pods = []
         proxies = list_proxy_pods(context, [dc.name]).values()
-        return merge_lost(node for each in (pods, *proxies) for node in list_lost_nodes(each))
+        return merge_lost_nodes(node for each in (pods, *proxies) for node in list_lost_nodes(each))
 
     found, _ = call_all({dc.name: partial(read, dc) for dc in datacenters}, READ_S)
     return {name: nodes for name, nodes in found.items() if nodes}
@@ -72,7 +72,7 @@ def find(context: Context, datacenters: Iterable[Datacenter]) -> Lost:
 def report(context: Context, lost: Lost, consequence: str) -> None:
     """Print a note for each datacenter with lost nodes."""
     for name, nodes in lost.items():
-        context.observe(Note(f"{describe_lost(nodes)}; {consequence}", name))
+        context.observe(Note(f"{describe_lost_nodes(nodes)}; {consequence}", name))
 
 
 def require_servers(context: Context, datacenter: Datacenter, action: str) -> None:
@@ -111,7 +111,9 @@ def _list_known(context: Context) -> list[Datacenter]:
 def _create_error(context: Context, lost: Lost, detail: str) -> NodeLostError:
     first, *more = sorted(lost)
     node = lost[first][0].name
-    text = "; ".join([describe_lost(lost[first]), *(f"{name}: {describe_lost(lost[name])}" for name in more)])
+    text = "; ".join(
+        [describe_lost_nodes(lost[first]), *(f"{name}: {describe_lost_nodes(lost[name])}" for name in more)]
+    )
     command = f"{kubectl(context.get_cluster(first).context)} describe node {node}"
     hint = f"start or replace the node, then run the command again. Check the node with: {command}"
     return NodeLostError(text, hint=hint, detail=detail, scope=first)

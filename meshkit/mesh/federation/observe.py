@@ -24,13 +24,12 @@ from meshkit.base.model.federation_state import (
     FederationState,
     GatewayState,
     LinkState,
+    RenewalState,
     ServerState,
 )
-from meshkit.base.model.renewal import RenewalState
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import Call, call_all, call_each, call_together
-from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes, was_ready
+from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.consul import acl, config_entries, failover, gateway, internal_gateway
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER

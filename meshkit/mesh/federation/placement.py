@@ -11,12 +11,11 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.federation_state import DatacenterState
-from meshkit.base.model.nodes import Crowding, Group, merge_lost
+from meshkit.base.model.federation_state import Crowding, DatacenterState, ReplicaGroup, merge_lost_nodes
 from meshkit.clusters import spreading
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.lost_pods import list_lost_nodes
+from meshkit.clusters.node_states import list_lost_nodes
 from meshkit.clusters.spreading import ClusterNodes
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.consul.running_envoys import list_envoys
@@ -52,7 +51,7 @@ def _add_proxies(context: Context, dc: DatacenterState, proxies: Sequence[Sequen
         return dc
     more = (node for pods in proxies for node in list_lost_nodes(pods))
     envoys = list_envoys(find_datacenter(context, dc.name), (pod for pods in proxies for pod in pods))
-    return replace(dc, lost_nodes=merge_lost((*dc.lost_nodes, *more)), envoys=(*dc.envoys, *envoys))
+    return replace(dc, lost_nodes=merge_lost_nodes((*dc.lost_nodes, *more)), envoys=(*dc.envoys, *envoys))
 
 
 def _find_crowding(
@@ -62,7 +61,7 @@ def _find_crowding(
     nodes = replace(nodes, lost={node.name for node in dc.lost_nodes})
     if len(nodes.nodes) <= 1:
         return ()
-    groups: list[tuple[Group, Sequence[Manifest]]] = [
+    groups: list[tuple[ReplicaGroup, Sequence[Manifest]]] = [
         ("servers", kube.list("Pod", dc.namespace, selector=SERVER_SELECTOR)),
         ("gateways", kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR)),
     ]

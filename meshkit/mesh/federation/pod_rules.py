@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_labels
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.pod_problems import PodRules
 from meshkit.mesh.consul.names import INJECTOR
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_RELEASE

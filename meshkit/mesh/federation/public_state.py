@@ -16,7 +16,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP, PUBLIC_FLAG
 from meshkit.mesh.federation.state.state_files import DAMAGE, FederationIdentity
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 
 from meshkit.base.model.changes import Change, StepResult
-from meshkit.clusters.steps import Step, run_steps
+from meshkit.clusters.procedures import Step, run_steps
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.federation import service_failover
 from meshkit.mesh.federation.context import Context

@@ -8,11 +8,10 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
-from meshkit.base.model.nodes import describe_lost
-from meshkit.clusters.backends.base.clock import Clock
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes
+from meshkit.base.model.federation_state import describe_lost_nodes
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
+from meshkit.clusters.backends.clock import Clock
+from meshkit.clusters.node_states import get_lost_node, list_lost_nodes
 from meshkit.clusters.wrappers.composition import add_failover
 
 ELECTION_S = 20.0
@@ -70,7 +69,7 @@ class Servers:
         if silence and not lost:
             text = f"no Consul server responds: {silence.text}"
             raise UnreachableError(text, silence.hint, scope=self.datacenter) from silence
-        reason = f": {describe_lost(lost)}" if lost else ""
+        reason = f": {describe_lost_nodes(lost)}" if lost else ""
         raise UnreachableError(f"no reachable Consul server has a leader yet{reason}", scope=self.datacenter)
 
     def _find_led(

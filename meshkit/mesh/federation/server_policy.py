@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import server_rules
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.charts.choice import get_chart

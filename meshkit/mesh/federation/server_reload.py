@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.kubernetes import get_name, is_ready, secret_text
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.lost_pods import get_lost_node
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.node_states import get_lost_node
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import mounted_secrets
 from meshkit.mesh.federation.context import Context

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from meshkit.clusters.backends.base.consul import Member
+from meshkit.clusters.backends.client_protocols import Member
 
 
 def find_oldest_version(members: Iterable[Member], datacenter: str) -> str:

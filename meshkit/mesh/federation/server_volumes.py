@@ -15,9 +15,9 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState, FullVolume
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.lost_pods import get_lost_node
+from meshkit.clusters.node_states import get_lost_node
 from meshkit.mesh.consul.names import SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 

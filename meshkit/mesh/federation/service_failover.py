@@ -11,8 +11,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import ServiceFailover
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import failover
 from meshkit.mesh.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER

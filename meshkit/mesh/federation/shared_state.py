@@ -19,7 +19,7 @@ from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import manifests, markers, public_state
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from meshkit.base import denials
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready, kubectl, secret_text
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.consul import names
 from meshkit.mesh.pki import series

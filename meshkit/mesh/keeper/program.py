@@ -1,6 +1,6 @@
 """Declare the keeper's program."""
 
-from meshkit.clusters.programs.program import RUNTIME, Program
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
 
 KEEPER = Program(
     name="keeper",

@@ -12,7 +12,7 @@ import uuid
 from typing import NoReturn, Self
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.redaction.messages import remember
+from meshkit.base.redaction import remember
 
 GOSSIP_BYTES = 32
 """The length of a gossip key. This is the longest key that Serf supports, for AES-256."""

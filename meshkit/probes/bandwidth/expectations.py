@@ -13,9 +13,9 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.base.config import duration
+from meshkit.base.config import units
+from meshkit.base.config.units import format_rate, parse_rate
 from meshkit.base.errors import UsageError
-from meshkit.base.model.rates import format_rate, parse_rate
 from meshkit.probes.bandwidth.results import Measurement, Verdict
 from meshkit.probes.evaluation.expect import OPERATORS
 
@@ -60,7 +60,7 @@ def _parse_condition(text: str) -> Condition:
         known = ", ".join((*RATES, *QUANTILES))
         raise UsageError(f"--expect: unknown measurement {name}, expected one of {known}", hint=HINT)
     try:
-        return Condition(text, name, operator, parse_rate(limit) if name in RATES else duration.parse(limit))
+        return Condition(text, name, operator, parse_rate(limit) if name in RATES else units.parse_duration(limit))
     except UsageError as error:
         raise UsageError(f"--expect: {error.text}", hint=error.hint) from None
     except ValueError as error:

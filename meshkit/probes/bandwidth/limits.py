@@ -10,7 +10,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.base.model.rates import format_rate
+from meshkit.base.config.units import format_rate
 from meshkit.probes.bandwidth.results import Limit, LimitKind, Measurement
 
 MIN_MEASURED_S = 0.5

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Execution, Kube
+from meshkit.clusters.backends.client_protocols import Execution, Kube
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.probes.bandwidth.results import Evidence
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.base.config.duration import parse_option
+from meshkit.base.config.units import parse_duration_option
 from meshkit.base.errors import UsageError
 from meshkit.probes.bandwidth import expectations
 from meshkit.probes.bandwidth.expectations import Condition
@@ -60,7 +60,7 @@ def parse_settings(  # noqa: PLR0913 - one for each option
     settings = Settings(
         directions=(there,) if one_way else (there, (destination, source)),
         connections=tuple(sorted({1, connections})),
-        test_s=parse_option("--for", duration, MIN_TEST_S, MAX_TEST_S),
+        test_s=parse_duration_option("--for", duration, MIN_TEST_S, MAX_TEST_S),
         max_bytes=_parse_size(max_bytes),
         conditions=expectations.parse(expect),
     )

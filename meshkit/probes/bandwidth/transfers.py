@@ -10,11 +10,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from meshkit.base.config.units import format_rate
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Observer, Started
-from meshkit.base.model.rates import format_rate
-from meshkit.base.redaction.messages import remember
-from meshkit.clusters.programs.program import Program
+from meshkit.base.redaction import remember
+from meshkit.clusters.programs.pod_program import Program
 from meshkit.probes.bandwidth import limits, proxies
 from meshkit.probes.bandwidth.pod import connections, sender, wire
 from meshkit.probes.bandwidth.proxies import Container, Proxy, ProxyReader

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml.text import Shared, dump_shared
+from meshkit.base.yaml.yaml_writer import Shared, dump_shared
 from meshkit.probes.blackbox import entries, modules, sections, targets
 from meshkit.probes.blackbox.connections import Options, drop_empty
 from meshkit.probes.blackbox.entries import Entry

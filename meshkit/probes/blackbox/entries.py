@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import chain
 
-from meshkit.base.config.duration import format_duration
-from meshkit.base.config.names import MAX_NAME_LENGTH
+from meshkit.base.config.datacenter_names import MAX_NAME_LENGTH
+from meshkit.base.config.units import format_duration
 from meshkit.probes import labels
 from meshkit.probes.blackbox.connections import Options
 from meshkit.probes.blackbox.modules import Module

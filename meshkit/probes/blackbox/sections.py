@@ -14,10 +14,10 @@ from pathlib import Path
 
 import yaml
 
-from meshkit.base.config import file
+from meshkit.base.config import config_files
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml import loader, scalars
+from meshkit.base.yaml import yaml_loader
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.specs.probes import LIMITS
 
@@ -55,7 +55,7 @@ class Section:
 
     def __init__(self, remarks: Remarks, name: str, node: yaml.Node | None, key: str = "", line: int = 1) -> None:
         self._remarks = remarks
-        is_null = node is not None and node.tag == scalars.PLAIN and node.value in NULLS
+        is_null = node is not None and node.tag == yaml_loader.PLAIN and node.value in NULLS
         self._node = None if is_null else node
         self._children: dict[str, Section] | None = None
         self._read: set[str] = set()
@@ -121,7 +121,9 @@ class Section:
         if not isinstance(self._node, yaml.SequenceNode):
             self._refuse("a list")
             return []
-        return [self._create(node, str(place), loader.get_line(node)) for place, node in enumerate(self._node.value)]
+        return [
+            self._create(node, str(place), yaml_loader.get_line(node)) for place, node in enumerate(self._node.value)
+        ]
 
     def list_texts(self) -> list[str]:
         """Return the items of a list as text."""
@@ -132,7 +134,7 @@ class Section:
         if not isinstance(self._node, yaml.ScalarNode):
             self._refuse("text")
             return b""
-        if self._node.tag != f"{scalars.TAG}binary":
+        if self._node.tag != f"{yaml_loader.TAG}binary":
             return str(self._node.value).encode(errors="replace")
         try:
             return base64.b64decode(self._node.value)
@@ -188,27 +190,27 @@ class Section:
         own: dict[str, Section] = {}
         for key, value in node.value:
             try:
-                if loader.is_merge(key):
-                    for merged in loader.list_merged(value):
+                if yaml_loader.is_merge(key):
+                    for merged in yaml_loader.list_merged(value):
                         yield from self._find_children(merged)
                     continue
-                loader.convert_key(key)
-            except loader.YamlError as error:
+                yaml_loader.convert_key(key)
+            except yaml_loader.YamlError as error:
                 raise UsageError(error.locate(self.file), error.hint) from None
             if key.value in own:
-                own[key.value].omit(f"not imported: line {loader.get_line(key)} has the same key")
-            own[key.value] = self._create(value, key.value, loader.get_line(key))
+                own[key.value].omit(f"not imported: line {yaml_loader.get_line(key)} has the same key")
+            own[key.value] = self._create(value, key.value, yaml_loader.get_line(key))
         yield from own.items()
 
 
 def read(path: Path | str, remarks: Remarks) -> list[Section]:
     """Return the documents of a file, or of standard input for ``-``. Raise UsageError unless the file is YAML."""
-    name, content = file.read_bytes(path, EXAMPLE, LIMITS)
+    name, content = config_files.read_bytes(path, EXAMPLE, LIMITS)
     try:
-        roots = list(loader.compose(content, LIMITS))
-    except loader.YamlError as error:
+        roots = list(yaml_loader.compose(content, LIMITS))
+    except yaml_loader.YamlError as error:
         raise UsageError(error.locate(name), hint=error.hint or EXAMPLE) from None
-    return [each for root in roots if (each := Section(remarks, name, root, line=loader.get_line(root)))]
+    return [each for root in roots if (each := Section(remarks, name, root, line=yaml_loader.get_line(root)))]
 
 
 def parse_duration(text: str) -> float | None:

@@ -1,8 +1,7 @@
 """Declare the agent's program."""
 
-from meshkit.clusters.lazy_values import Once
-from meshkit.clusters.programs.libraries import HTTP2
-from meshkit.clusters.programs.program import RUNTIME, Program
+from meshkit.clusters.concurrent_calls import Once
+from meshkit.clusters.programs.pod_program import HTTP2_LIBRARIES, RUNTIME, Program
 from meshkit.probes.control import agent_names
 
 UNUSED_DNS = (
@@ -38,7 +37,8 @@ AGENT = Program(
         "meshkit/base/files/formats.py",
         "meshkit/base/model/thresholds.py",
         "meshkit/base/process/file_limit.py",
-        "meshkit/base/redaction/*.py",
+        "meshkit/base/redaction.py",
+        "meshkit/base/secret_patterns.py",
         "meshkit/probes/*.py",
         "meshkit/probes/pod/*.py",
         "meshkit/probes/pod/outages/*.py",
@@ -49,7 +49,7 @@ AGENT = Program(
         "meshkit/probes/nodes/*.py",
         "meshkit/base/protocols/*.py",
     ),
-    libraries=(*HTTP2, "dns/*"),
+    libraries=(*HTTP2_LIBRARIES, "dns/*"),
     excluded=("meshkit/base/compatibility/command_line.py", *UNUSED_DNS),
 )
 

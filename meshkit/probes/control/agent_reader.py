@@ -9,7 +9,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError, UsageError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import (

@@ -12,7 +12,7 @@ from contextlib import suppress
 from meshkit.base.errors import ForbiddenError, NotFoundError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters.backends.base.kube import Manifest, Permission, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession

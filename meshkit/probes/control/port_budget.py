@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from meshkit.base.platforms.nat import HOLD_S, Nat
+from meshkit.base.platforms.nat_ports import HOLD_S, Nat
 from meshkit.probes.evaluation.layers import RPC
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE, ProbeSpec
 from meshkit.probes.specs.request import Pace

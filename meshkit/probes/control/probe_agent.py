@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from meshkit.base.kubernetes import MANAGED, get_value
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import write_each
 from meshkit.clusters.session import AnySession

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from functools import cache
 from importlib import resources
 
-from meshkit.base.platforms import platform_detection
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms import platform_catalog
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 
@@ -21,7 +21,7 @@ MIN_RTT_S_PER_KM = 9.8e-6
 def detect_region(session: AnySession, cluster: Cluster) -> str:
     """Return a cluster's region according to its nodes, or an empty string."""
     nodes = session.kube[cluster.name].list("Node", only=("metadata.labels",))
-    return platform_detection.detect_region(nodes, get_platform(cluster.platform))
+    return platform_catalog.detect_region(nodes, get_platform(cluster.platform))
 
 
 @cache

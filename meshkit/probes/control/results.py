@@ -16,11 +16,11 @@ from functools import partial
 from typing import Any
 
 from meshkit.base import denials
-from meshkit.base.config.duration import format_duration
+from meshkit.base.config.units import format_duration
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes import risks

@@ -19,7 +19,7 @@ from typing import Any
 from meshkit.base.errors import LostConnectionError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.process.repeats import repeat
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_reader, agent_versions, local_limits, sources

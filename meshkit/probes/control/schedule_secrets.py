@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UsageError
 from meshkit.base.kubernetes import kubectl
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.secret_references import CONSENT, SecretReference, check_consent

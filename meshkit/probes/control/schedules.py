@@ -18,9 +18,9 @@ from typing import Any
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.clusters import deletion_plans
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases

@@ -15,7 +15,7 @@ from functools import partial
 from typing import IO
 
 from meshkit.base.errors import DeadlineError, MeshkitError
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.pod.run_input import RunInput

@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Generator
 from typing import Any
 
-from meshkit.base.protocols.http1 import split_list
+from meshkit.base.protocols.http1_parser import split_list
 from meshkit.probes.mechanisms.response import HttpResponse, create_size_failure
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
 from meshkit.probes.transport.http_fields import MAX_BYTES

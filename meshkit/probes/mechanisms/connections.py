@@ -6,7 +6,7 @@ from collections.abc import Generator
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.base.protocols.http1 import InvalidResponseError, ResponseParser
+from meshkit.base.protocols.http1_parser import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms.addresses import connect_directly
 from meshkit.probes.mechanisms.request import USER_AGENT
 from meshkit.probes.mechanisms.stream import TcpStream

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import Any
 
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Receive, Send
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Receive, Send
 from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
@@ -46,12 +46,12 @@ def ask(
     """Run a protocol's exchange in the phase ``processing``. Raise ProbeFailed unless the server accepts clients."""
     record.enter("processing")
     try:
-        answer = yield from run_exchange(stream, catalog.start(protocol, hello, Inbox()), secure)
+        answer = yield from run_exchange(stream, protocol_catalog.start(protocol, hello, Inbox()), secure)
     except EOFError:
         raise ProbeFailed("closed", "the target closed the connection before its answer") from None
     record.leave()
     if answer.outcome == "foreign":
-        raise ProbeFailed("wrong_protocol", f"the target does not speak {catalog.TITLES[protocol]}")
+        raise ProbeFailed("wrong_protocol", f"the target does not speak {protocol_catalog.TITLES[protocol]}")
     check_refusal(answer)
     record.answers = (format_one_line(answer.text),) if answer.text else ()
 

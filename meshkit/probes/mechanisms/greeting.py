@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.steps import Answer, Inbox
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.exchange_steps import Answer, Inbox
 from meshkit.probes.mechanisms.exchanges import HELLO, check_refusal, run_exchange
 from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
 from meshkit.probes.reasons import ProbeFailed
@@ -66,7 +66,7 @@ class Listener:
 
     def report(self, record: Sample) -> None:
         """Add the greeting to a sample. Raise ProbeFailed if the server has refused the client."""
-        if self.protocol in catalog.RISKS or self.answer:
+        if self.protocol in protocol_catalog.RISKS or self.answer:
             self.server.is_reported = True
             version = [self.answer.text] if self.answer and self.answer.outcome != "refused" else []
             record.answers = (GREETINGS[self.protocol], *filter(None, version))
@@ -75,11 +75,11 @@ class Listener:
     def _listen(self, greeting: bytes) -> Steps:
         try:
             greeting = greeting or (yield from self.stream.receive()) or b""
-            self.protocol = catalog.recognize(greeting) if greeting else ""
-            if self.protocol in catalog.RISKS or self.protocol in catalog.ANSWERABLE:
+            self.protocol = protocol_catalog.recognize(greeting) if greeting else ""
+            if self.protocol in protocol_catalog.RISKS or self.protocol in protocol_catalog.ANSWERABLE:
                 self.server.remember(self.protocol)
-            if self.protocol in catalog.ANSWERABLE:
-                exchange = catalog.start(self.protocol, HELLO, Inbox(greeting))
+            if self.protocol in protocol_catalog.ANSWERABLE:
+                exchange = protocol_catalog.start(self.protocol, HELLO, Inbox(greeting))
                 self.answer = yield from run_exchange(self.stream, exchange)
         finally:
             self.stream.close()
@@ -155,10 +155,10 @@ def require_silence(resources: ProbeResources, record: Sample, server: Server, s
         record.enter("connect")  # each reason of a failure needs a phase
         stream.close()
         raise
-    if data and (protocol := catalog.recognize(data)) in GREETERS:
+    if data and (protocol := protocol_catalog.recognize(data)) in GREETERS:
         with suppress(Expired):
             yield from answer_greeting(resources, record, server, stream)
-        raise ProbeFailed(reason, f"the target speaks {catalog.TITLES[protocol]}")
+        raise ProbeFailed(reason, f"the target speaks {protocol_catalog.TITLES[protocol]}")
     stream.on_first_data = server.examine_reply
 
 

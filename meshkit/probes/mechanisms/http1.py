@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any
 
-from meshkit.base.protocols.http1 import InvalidResponseError, ResponseParser
+from meshkit.base.protocols.http1_parser import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.stream import ByteStream

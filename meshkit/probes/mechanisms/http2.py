@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any
 
-from meshkit.base.protocols.http1 import HEAD_LIMIT, merge_headers
+from meshkit.base.protocols.http1_parser import HEAD_LIMIT, merge_headers
 from meshkit.base.protocols.http2 import Call, CallError
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.response import Body, HttpResponse

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.probes.mechanisms import compression
 from meshkit.probes.mechanisms.checks import Patterns
 from meshkit.probes.mechanisms.response import HttpResponse, create_size_failure

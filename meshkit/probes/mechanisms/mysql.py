@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from meshkit.base.protocols import catalog
+from meshkit.base.protocols import protocol_catalog
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.stream import TcpStream
@@ -36,7 +36,7 @@ class MysqlTarget:
         listener = yield from greeting.answer_greeting(resources, record, server, stream)
         record.leave()
         if listener.protocol not in ("", "mysql"):
-            raise ProbeFailed("wrong_protocol", f"the target speaks {catalog.TITLES[listener.protocol]}")
+            raise ProbeFailed("wrong_protocol", f"the target speaks {protocol_catalog.TITLES[listener.protocol]}")
         if not listener.answer:
             reason = "timeout_processing" if record.phases["processing"] >= greeting.GREETER_S else "closed"
             raise ProbeFailed(reason, "the target did not complete the handshake")

@@ -6,7 +6,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
-from meshkit.base.protocols.steps import TlsMode
+from meshkit.base.protocols.exchange_steps import TlsMode
 from meshkit.base.protocols.urls import NAME
 from meshkit.probes.mechanisms.exchanges import HELLO, ask
 from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_tcp, start_tls

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from meshkit.base.protocols.http1 import Headers
+from meshkit.base.protocols.http1_parser import Headers
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
 from meshkit.probes.transport.http_fields import MAX_BYTES
 

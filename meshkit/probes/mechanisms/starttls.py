@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator
 from typing import NamedTuple
 
 from meshkit.base.protocols import postgres, smtp
-from meshkit.base.protocols.steps import Answer, Exchange, Inbox, Send, Step, decode
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Inbox, Send, Step, decode
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 
 MAX_LINES = 100

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, ClassVar
 
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.steps import Inbox
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.exchange_steps import Inbox
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
@@ -126,7 +126,7 @@ class TlsTarget(TlsOptions):
         try:
             if self.greeting and patience_s:
                 answer = yield from stream.receive(monotonic() + patience_s)
-            if answer and catalog.recognize(answer) in GREETERS:
+            if answer and protocol_catalog.recognize(answer) in GREETERS:
                 return bytes(answer)
             if self.greeting and answer != b"":
                 yield from stream.send(self.greeting.encode())
@@ -141,7 +141,9 @@ class TlsTarget(TlsOptions):
         if answer and RBAC_DENIED in answer:
             raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
         server.examine_reply(answer or b"")
-        return bytes(answer) if answer and not self.greeting and catalog.recognize(answer) in GREETERS else None
+        return (
+            bytes(answer) if answer and not self.greeting and protocol_catalog.recognize(answer) in GREETERS else None
+        )
 
     def _create_failure(self, reason: str, detail: str) -> ProbeFailed:
         """Return the failure for a connection that closed after the handshake.

@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import is_ready, kubectl
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import COLLECTOR, COLLECTOR_SELECTOR

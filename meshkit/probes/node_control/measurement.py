@@ -14,7 +14,7 @@ from http import HTTPStatus
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Progress
-from meshkit.base.protocols import http1
+from meshkit.base.protocols import http1_parser
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.session import AnySession
 from meshkit.probes.evaluation.summary import Summary
@@ -74,7 +74,7 @@ class Measurement:
         request = f"POST / HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
         namespace = self.session.get_cluster(cluster).namespace
         reply = self.session.kube[cluster].loopback_send(node.pod, namespace, CONTROL_PORT, request, REQUEST_S)
-        if http1.parse_status(reply.data) != HTTPStatus.OK:
+        if http1_parser.parse_status(reply.data) != HTTPStatus.OK:
             raise UnreachableError("the agent did not accept the probes", scope=cluster)
 
     def _wait(self, duration_s: float) -> None:

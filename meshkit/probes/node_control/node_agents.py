@@ -14,11 +14,11 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.pods import PodError, PodWatcher
-from meshkit.clusters.programs import specs
+from meshkit.clusters.pod_problems import PodError, PodWatcher
+from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
@@ -175,14 +175,16 @@ class NodeAgents(TemporaryAgents):
         template = self._create_template(cluster)
         deadline_s = self._get_deadline_s()
         namespace = cluster.namespace
-        job = specs.create_job(self._name, template, namespace=namespace, deadline_s=deadline_s, labels=self._labels)
+        job = pod_specs.create_job(
+            self._name, template, namespace=namespace, deadline_s=deadline_s, labels=self._labels
+        )
         job["spec"]["parallelism"] = 0
         return job
 
     def _create_template(self, cluster: Cluster) -> Manifest:
         values = self._values.get(cluster.name, {})
         user = self._choose_user(cluster)
-        container = specs.create_container(
+        container = pod_specs.create_container(
             AGENT_CONTAINER,
             image=values.get("imagePython", self._image),
             command=AGENT.create_command("node", "--name", cluster.name),
@@ -192,11 +194,11 @@ class NodeAgents(TemporaryAgents):
             volumeMounts=[AGENT.create_mount()],
         )
         ping = {"name": "net.ipv4.ping_group_range", "value": f"{user.gid} {user.gid}"}
-        return specs.create_template(
+        return pod_specs.create_template(
             [container],
             user=user,
             labels=self._labels | MANAGED,
-            security={"sysctls": [ping]} if user == specs.DEFAULT_USER else {},
+            security={"sysctls": [ping]} if user == pod_specs.DEFAULT_USER else {},
             imagePullSecrets=list(values.get("imagePullSecrets", ())),
             restartPolicy="OnFailure",
             terminationGracePeriodSeconds=0,  # otherwise, the pod of a lost node stays until the node returns
@@ -205,9 +207,9 @@ class NodeAgents(TemporaryAgents):
 
     def _create_pod(self, owner: _Cluster, template: Manifest, node: str) -> Manifest:
         number = owner.numbers[node]
-        pod = specs.create_pod(f"{self._name}-{number}", template, namespace=owner.job["metadata"]["namespace"])
+        pod = pod_specs.create_pod(f"{self._name}-{number}", template, namespace=owner.job["metadata"]["namespace"])
         # kubectl drain refuses pods without a controller, and the Job's controller would disown them.
-        controller = specs.create_owner_reference(owner.config_map) | {"controller": True}
+        controller = pod_specs.create_owner_reference(owner.config_map) | {"controller": True}
         labels = pod["metadata"]["labels"] | {NUMBER_LABEL: str(number)}
         metadata = pod["metadata"] | {"labels": labels, "ownerReferences": [controller]}
         return pod | {"metadata": metadata, "spec": pod["spec"] | {"nodeName": node}}

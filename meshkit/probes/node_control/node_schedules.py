@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import Any
 
 from meshkit.base.errors import ForbiddenError, UsageError
-from meshkit.clusters.backends.base.kube import Permission, Ref
+from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.clusters.cluster import Cluster
-from meshkit.clusters.pods import get_unready_reason
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.pod_problems import get_unready_reason
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, COLLECTOR, COLLECTOR_SELECTOR
 from meshkit.probes.node_control import targets, tolerations
@@ -80,14 +80,14 @@ def add_tolerations(session: AnySession, cluster: Cluster, values: dict[str, Any
     """Return all Helm values of a schedule, with narrow tolerations if the cluster refuses the chart's wildcard."""
     if not values.get("nodes"):
         return values
-    container = specs.create_container(
+    container = pod_specs.create_container(
         AGENT_CONTAINER,
         image=values.get("imagePython", DEFAULT_IMAGE),
         command=["python3"],
         resources=RESOURCES,
         readinessProbe={"tcpSocket": {"port": responder.PORT}},
     )
-    template = specs.create_template([container], user=specs.DEFAULT_USER, labels={"app": "mesh-probe-node"})
+    template = pod_specs.create_template([container], user=pod_specs.DEFAULT_USER, labels={"app": "mesh-probe-node"})
     chosen = tolerations.choose(session, cluster, template)
     if chosen.allowed == tolerations.WILDCARD:
         return values

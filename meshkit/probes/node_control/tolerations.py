@@ -13,10 +13,10 @@ from functools import partial
 
 from meshkit.base.errors import ForbiddenError, NotFoundError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs import specs
+from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.session import AnySession
 from meshkit.probes.nodes import inventory
 
@@ -51,7 +51,7 @@ def choose(session: AnySession, cluster: Cluster, template: Manifest) -> Tolerat
 
 
 def _is_admitted(kube: Kube, namespace: str, template: Manifest, tolerations: Sequence[Manifest]) -> bool:
-    pod = specs.create_pod(TEST_POD, template, namespace=namespace)
+    pod = pod_specs.create_pod(TEST_POD, template, namespace=namespace)
     # Many policies refuse pods without a controller.
     owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": TEST_POD, "uid": str(uuid.uuid4())}
     pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import is_ready
-from meshkit.clusters.backends.base.kube import Manifest, Permission
+from meshkit.clusters.backends.client_protocols import Manifest, Permission
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.pod_problems import PodRules
-from meshkit.clusters.programs import specs
+from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.session import AnySession
 
 TASK = "agents"
@@ -81,5 +81,5 @@ def create_metadata(name: str, owner: Manifest, labels: Mapping[str, str]) -> Ma
         "name": name,
         "namespace": owner["metadata"]["namespace"],
         "labels": dict(labels),
-        "ownerReferences": [specs.create_owner_reference(owner)],
+        "ownerReferences": [pod_specs.create_owner_reference(owner)],
     }

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.config import file
-from meshkit.base.config.problem import Problem
+from meshkit.base.config import config_files
+from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.model.deletions import Deletion
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.changes import Deletion
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
-from meshkit.clusters.pods import get_unready_reason
+from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
@@ -43,7 +43,7 @@ Values = Mapping[str, Any]
 
 def load_values(path: Path | str) -> Values:
     """Read the user's values for the chart. Raise UsageError for invalid YAML and for keys that meshkit sets."""
-    name, read = file.read(path, _EXAMPLE, lambda _: True)
+    name, read = config_files.read(path, _EXAMPLE, lambda _: True)
     data = read.data
     problems = list(read.problems)
     if not isinstance(data, Mapping):
@@ -53,7 +53,7 @@ def load_values(path: Path | str) -> Values:
         if not isinstance(data.get("agent", {}), Mapping):
             problems.append(Problem(("agent",), "expected a mapping"))
     if problems:
-        raise file.create_error(name, read, problems, _EXAMPLE)
+        raise config_files.create_error(name, read, problems, _EXAMPLE)
     return dict(data)
 
 

@@ -7,9 +7,8 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import MANAGED, kubectl, load_balancer_address
-from meshkit.base.platforms.catalog import LoadBalancer, get_platform
-from meshkit.base.platforms.platform_detection import detect_load_balancer
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.platforms.platform_catalog import LoadBalancer, detect_load_balancer, get_platform
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.plain import agents

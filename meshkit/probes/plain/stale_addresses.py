@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from meshkit.base.kubernetes import MANAGED_SELECTOR
-from meshkit.base.pod.gateways import list_hosts
+from meshkit.base.pod.keeper_addresses import list_hosts
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import schedules

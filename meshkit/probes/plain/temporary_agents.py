@@ -15,12 +15,12 @@ from typing import Self
 from meshkit.base.errors import NotFoundError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.pods import PodError
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.pod_problems import PodError
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
@@ -101,7 +101,7 @@ class TemporaryAgents:
 
     def _create_job(self, cluster: Cluster) -> Manifest:
         user = self._choose_user(cluster)
-        container = specs.create_container(
+        container = pod_specs.create_container(
             AGENT_CONTAINER,
             image=self._image,
             command=AGENT.create_command("respond", "--name", cluster.name),
@@ -111,21 +111,23 @@ class TemporaryAgents:
             volumeMounts=[AGENT.create_mount()],
         )
         ping = {"name": "net.ipv4.ping_group_range", "value": f"{user.gid} {user.gid}"}
-        template = specs.create_template(
+        template = pod_specs.create_template(
             [container],
             user=user,
             labels=self._labels | MANAGED,
-            security={"sysctls": [ping]} if user == specs.DEFAULT_USER else {},
+            security={"sysctls": [ping]} if user == pod_specs.DEFAULT_USER else {},
             restartPolicy="OnFailure",  # keeps the pod of a container that crashes, and so its log
             terminationGracePeriodSeconds=1,
             volumes=[AGENT.create_volume(self._name)],
         )
         deadline_s = self._get_deadline_s()
         namespace = cluster.namespace
-        return specs.create_job(self._name, template, namespace=namespace, deadline_s=deadline_s, labels=self._labels)
+        return pod_specs.create_job(
+            self._name, template, namespace=namespace, deadline_s=deadline_s, labels=self._labels
+        )
 
-    def _choose_user(self, cluster: Cluster) -> specs.User:
+    def _choose_user(self, cluster: Cluster) -> pod_specs.User:
         if self._net_raw:
-            return specs.ROOT
+            return pod_specs.ROOT
         is_openshift = "security.openshift.io" in self._session.kube[cluster.name].api_groups()
-        return specs.ASSIGNED_USER if is_openshift else specs.DEFAULT_USER
+        return pod_specs.ASSIGNED_USER if is_openshift else pod_specs.DEFAULT_USER

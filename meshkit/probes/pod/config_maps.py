@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import quote
 
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.base.pod.kubernetes import ApiClient, Object, find_server
+from meshkit.base.pod.pod_kubernetes import ApiClient, Object, find_server
 from meshkit.probes.pod import config
 from meshkit.probes.pod.request_errors import convert_errors
 

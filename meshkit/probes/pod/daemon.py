@@ -17,8 +17,8 @@ from time import monotonic, time
 import meshkit
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.log import log_event
+from meshkit.base.pod.pod_tasks import count_failures, log_failure
 from meshkit.base.pod.prometheus import MetricFamily
-from meshkit.base.pod.tasks import count_failures, log_failure
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.pod.config_maps import ConfigMapClient

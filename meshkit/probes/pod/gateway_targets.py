@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from meshkit.base.pod.gateways import Address
+from meshkit.base.pod.keeper_addresses import Address
 from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget

@@ -13,10 +13,10 @@ from pathlib import Path
 from time import time
 
 from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError, UsageError
-from meshkit.base.pod import gateways
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.log import log_event
-from meshkit.base.pod.tasks import log_failure
+from meshkit.base.pod.pod_kubernetes import Object
+from meshkit.base.pod.pod_tasks import log_failure
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.summary import Summary
@@ -74,7 +74,7 @@ def _follow_gateways(api: ConfigMapClient, probes: list[Probe]) -> list[Probe]:
     if not any(map(gateway_targets.is_for_gateway, probes)):
         return probes
     try:
-        addresses = gateways.get_addresses(api.get(gateways.CONFIG_MAP))
+        addresses = keeper_addresses.get_addresses(api.get(keeper_addresses.CONFIG_MAP))
     except NotFoundError:
         return probes
     return [gateway_targets.update_address(probe, addresses) for probe in probes]

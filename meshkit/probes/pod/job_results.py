@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.base.pod.prometheus import Labels
 from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation import slo

@@ -7,7 +7,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod.pod_kubernetes import Object
 
 ANNOTATION = "meshkit.dev/probes"
 """The digest of the last job's probes, and the times of the first and the last job with these probes."""

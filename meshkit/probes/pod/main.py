@@ -8,8 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.log import log_event
+from meshkit.base.pod.log import ProgramError, log_event
 from meshkit.base.process import file_limit
 
 

@@ -15,8 +15,8 @@ from typing import Any
 from urllib.parse import quote
 
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.base.pod.consul import ConsulClient, read_credentials
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.log import ProgramError, StatusError
+from meshkit.base.pod.pod_consul import ConsulClient, read_credentials
 from meshkit.probes.pod import config
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.transport.identity import CERTIFICATE, KEY, ROOTS

@@ -16,10 +16,10 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.server import Server, create_json_page
-from meshkit.base.pod.tasks import Task
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_server import Server, create_json_page
+from meshkit.base.pod.pod_tasks import Task
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms import dns
@@ -127,7 +127,7 @@ class Reporter:
     def report(self) -> float:
         """Report once, and return the seconds until the next report. After a failure, the probes continue."""
         body = json.dumps({"id": self._pod_id, "summaries": self._prober.read_summaries()}).encode()
-        response = client.request(self._url, "POST", body=body)
+        response = pod_http.request(self._url, "POST", body=body)
         if response.status != HTTPStatus.OK:
             raise ProgramError(f"the collector returned HTTP status {response.status}")
         answer = response.parse_object("the collector")

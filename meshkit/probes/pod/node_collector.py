@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.pod import gateways, kubernetes, prometheus
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.server import create_json_page, create_server, create_text_page
+from meshkit.base.pod import keeper_addresses, pod_kubernetes, prometheus
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_server import create_json_page, create_server, create_text_page
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes import inventory
 from meshkit.probes.nodes.inventory import SILENT, STARTING, Node
@@ -61,7 +61,7 @@ class NodeCollector:
         self._reports: dict[str, tuple[float, list[Summary] | None]] = {}
         """The time and the summaries of each pod's last report. A new pod has the time when it was first listed."""
 
-    def follow_gateways(self, addresses: Mapping[str, gateways.Address]) -> None:
+    def follow_gateways(self, addresses: Mapping[str, keeper_addresses.Address]) -> None:
         """Use these addresses of gateways from the next refresh."""
         self._templates = [gateway_targets.update_address(template, addresses) for template in self._templates]
 
@@ -139,7 +139,7 @@ class NodeCollector:
 def serve(config: Path) -> int:
     """Run a collector until it receives SIGTERM."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    api = kubernetes.ApiClient(kubernetes.find_server())
+    api = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
     settings = json.loads(config.read_bytes())
     collector = NodeCollector(settings, lambda path, selector: api.list_objects(path, labelSelector=selector))
 
@@ -164,12 +164,12 @@ def serve(config: Path) -> int:
     return 0
 
 
-def _read_addresses(api: kubernetes.ApiClient, namespace: str) -> dict[str, gateways.Address]:
+def _read_addresses(api: pod_kubernetes.ApiClient, namespace: str) -> dict[str, keeper_addresses.Address]:
     try:
-        found = api.find(f"/api/v1/namespaces/{namespace}/configmaps/{gateways.CONFIG_MAP}")
+        found = api.find(f"/api/v1/namespaces/{namespace}/configmaps/{keeper_addresses.CONFIG_MAP}")
     except ProgramError as error:
         raise MeshkitError(f"can't read the addresses of the mesh gateways: {error}") from error
-    return gateways.get_addresses(found or {})
+    return keeper_addresses.get_addresses(found or {})
 
 
 def _trim_pod(pod: Mapping[str, Any]) -> dict[str, Any]:

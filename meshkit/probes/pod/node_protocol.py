@@ -8,7 +8,7 @@ from http import HTTPStatus
 from typing import Any
 
 from meshkit.base.pod.log import log_bug
-from meshkit.base.pod.server import Handler, RequestHandler, Server, create_json_page, create_server
+from meshkit.base.pod.pod_server import Handler, RequestHandler, Server, create_json_page, create_server
 
 CONTROL_PORT = 9181
 """On loopback, a temporary agent takes its probes here. The collector takes the agents' reports on this port."""

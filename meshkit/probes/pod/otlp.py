@@ -11,7 +11,7 @@ from time import time
 from typing import Any
 
 from meshkit.base.errors import UnreachableError
-from meshkit.base.pod.client import request
+from meshkit.base.pod.pod_http import request
 from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.probes.pod.metrics import BOUNDS
 from meshkit.probes.pod.request_errors import convert_errors

@@ -16,9 +16,8 @@ from typing import Any
 
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.pod import prometheus
-from meshkit.base.pod.errors import QueryError
-from meshkit.base.pod.log import log_event
-from meshkit.base.pod.server import Page, Server, create_json_page, create_server
+from meshkit.base.pod.log import QueryError, log_event
+from meshkit.base.pod.pod_server import Page, Server, create_json_page, create_server
 from meshkit.probes.evaluation.summary import merge_summaries
 from meshkit.probes.pod import peer_results, proxy_statuses, responder
 from meshkit.probes.pod.chunks import get_end

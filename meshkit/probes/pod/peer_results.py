@@ -14,7 +14,7 @@ from time import monotonic, time
 from typing import Any
 
 from meshkit.base.errors import UnreachableError
-from meshkit.base.pod.client import request
+from meshkit.base.pod.pod_http import request
 from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.pod.recent import COLUMNS, OUTAGE

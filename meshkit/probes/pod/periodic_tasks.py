@@ -9,7 +9,7 @@ import os
 import threading
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
-from meshkit.base.pod.tasks import Task
+from meshkit.base.pod.pod_tasks import Task
 
 NICENESS = 10
 

@@ -11,9 +11,9 @@ from time import monotonic
 from typing import Any
 from uuid import UUID
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError, QueryError
-from meshkit.base.pod.server import Page, create_json_page
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError, QueryError
+from meshkit.base.pod.pod_server import Page, create_json_page
 
 URL = "http://{address}:9100/status/{uid}"
 THREADS = 8
@@ -39,7 +39,7 @@ def create_page(query: Mapping[str, str]) -> Page:
 def _read(url: str, deadline: float) -> dict[str, Any] | None:
     if (left_s := deadline - monotonic()) > 0:
         with suppress(ProgramError):
-            response = client.request(url, timeout_s=left_s, limit=MAX_BYTES)
+            response = pod_http.request(url, timeout_s=left_s, limit=MAX_BYTES)
             if response.status == HTTPStatus.OK:
                 return response.parse_object("the proxy")
     return None

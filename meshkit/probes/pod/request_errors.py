@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from http import HTTPStatus
 
 from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.log import ProgramError, StatusError
 from meshkit.probes.reasons import format_one_line
 
 ERRORS: dict[int, type[MeshkitError]] = {

@@ -6,7 +6,7 @@ import io
 import time
 from collections.abc import Mapping
 
-from meshkit.base.pod.server import Handler, RequestHandler, Server, create_json_page, create_server
+from meshkit.base.pod.pod_server import Handler, RequestHandler, Server, create_json_page, create_server
 
 PORT = 9180
 BACKLOG = 4096

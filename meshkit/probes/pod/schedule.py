@@ -15,7 +15,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.files import formats
-from meshkit.base.pod import gateways
+from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.prometheus import Labels
 from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation import expect
@@ -55,7 +55,7 @@ class ProbeSchedule:
         """Return whether both schedules probe a series in the same way."""
         return self.by_series.get(series) == other.by_series.get(series)
 
-    def list_current(self, addresses: Mapping[str, gateways.Address]) -> list[Mapping[str, Any]]:
+    def list_current(self, addresses: Mapping[str, keeper_addresses.Address]) -> list[Mapping[str, Any]]:
         """Return ``probes`` with the gateways' current addresses."""
         return [gateway_targets.update_address(parse_probe(entry), addresses).as_json() for entry in self.probes]
 
@@ -155,16 +155,16 @@ class AddressSource:
 
     def __init__(self, api: ConfigMapClient, data: Path) -> None:
         self._api = api
-        self._copy = data / gateways.KEY
+        self._copy = data / keeper_addresses.KEY
         try:
-            self.current = gateways.parse_addresses(self._copy.read_text(encoding="utf-8"))
+            self.current = keeper_addresses.parse_addresses(self._copy.read_text(encoding="utf-8"))
         except (OSError, ValueError):  # missing or damaged
             self.current = {}
 
     def refresh(self) -> None:
         """Update ``current``. Raise MeshkitError if the API server is unavailable."""
-        found = self.current | gateways.get_addresses(self._api.find(gateways.CONFIG_MAP))
+        found = self.current | keeper_addresses.get_addresses(self._api.find(keeper_addresses.CONFIG_MAP))
         if found != self.current:
             self.current = found
             self._copy.parent.mkdir(parents=True, exist_ok=True)
-            self._copy.write_text(gateways.format_addresses(found), encoding="utf-8")
+            self._copy.write_text(keeper_addresses.format_addresses(found), encoding="utf-8")

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from time import monotonic, time
 
 from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import config
 from meshkit.probes.pod.chunks import Check, Chunk, Json, create_chunk, create_config_map, get_end, read_results

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from meshkit.base.config.duration import format_duration
+from meshkit.base.config.units import format_duration
 from meshkit.base.errors import UsageError
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from meshkit.base.config.problem import Problem
+from meshkit.base.config.config_files import Problem
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 
 MAX_SERIES = 2500

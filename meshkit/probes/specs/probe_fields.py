@@ -17,7 +17,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from pydantic import AfterValidator, BeforeValidator, Field, TypeAdapter, WrapValidator, create_model
 from pydantic.fields import FieldInfo
 
-from meshkit.base.config.problem import Where
+from meshkit.base.config.config_files import Where
 from meshkit.base.config.schema_base import Port, SchemaModel, create_validation_error
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.reasons import format_one_line

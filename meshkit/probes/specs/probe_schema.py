@@ -7,12 +7,12 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, create_model
 
-from meshkit.base.config import duration
-from meshkit.base.config.names import MAX_NAME_LENGTH
-from meshkit.base.config.problem import Problem, Where
+from meshkit.base.config import units
+from meshkit.base.config.config_files import Problem, Where
+from meshkit.base.config.datacenter_names import MAX_NAME_LENGTH
 from meshkit.base.config.schema_base import Name, SchemaModel, create_validation_error, problems
 from meshkit.base.config.wording import describe_unknown
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.probes.evaluation import expect as expectations
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.labels import parse_labels
@@ -79,12 +79,12 @@ def _check_labels(value: dict[str, str]) -> dict[str, str]:
 
 def _duration(least_s: float, most_s: float) -> Any:
     def parse_duration(value: Any) -> float:
-        seconds = duration.parse(value) if isinstance(value, str) else -1.0
+        seconds = units.parse_duration(value) if isinstance(value, str) else -1.0
         if not least_s <= seconds <= most_s:
             raise ValueError(value)
         return seconds
 
-    bounds = f"from {duration.format_duration(least_s)} to {duration.format_duration(most_s)}"
+    bounds = f"from {units.format_duration(least_s)} to {units.format_duration(most_s)}"
     return Annotated[
         Any,
         AfterValidator(parse_duration),

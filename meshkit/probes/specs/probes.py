@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.compatibility.documents import rename_probe_keys
-from meshkit.base.config import file
-from meshkit.base.config.duration import format_duration
-from meshkit.base.config.problem import Problem, Where, create_usage_error
+from meshkit.base.config import config_files
+from meshkit.base.config.config_files import Problem, Where, create_usage_error
+from meshkit.base.config.units import format_duration
 from meshkit.base.config.wording import describe_unknown, format_value
 from meshkit.base.errors import UsageError
 from meshkit.base.files.inputs import MIB
-from meshkit.base.yaml.loader import Limits
+from meshkit.base.yaml.yaml_loader import Limits
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.mechanisms.request import PLACEHOLDER
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
@@ -58,14 +58,14 @@ def load(
 
     ``notify`` receives each deprecated key and its replacement.
     """
-    name, read = file.read(path, _EXAMPLE, is_text=probe_fields.is_text, limits=LIMITS)
+    name, read = config_files.read(path, _EXAMPLE, is_text=probe_fields.is_text, limits=LIMITS)
     rename_probe_keys(read.data, read.lines, notify)
     refusals = _expand_entries(read.data, expand)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
     refused = {each.where[:2] for each in refusals}
     problems = [*read.problems, *refusals, *(each for each in problems if each.where[:2] not in refused)]
     if problems:
-        raise file.create_error(name, read, problems, _EXAMPLE)
+        raise config_files.create_error(name, read, problems, _EXAMPLE)
     return wanted
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.base.config.duration import parse_option
+from meshkit.base.config.units import parse_duration_option
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import host_port, is_address
@@ -122,16 +122,16 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
     is_usual = rate is None and interval == ""
     if rate is None:
         interval = usual_interval if interval == "" else interval
-        interval_s = parse_option("--interval", interval, MIN_INTERVAL_S, MAX_INTERVAL_S)
+        interval_s = parse_duration_option("--interval", interval, MIN_INTERVAL_S, MAX_INTERVAL_S)
     elif 1 / MAX_INTERVAL_S <= rate <= 1 / MIN_INTERVAL_S:
         interval_s = 1 / rate
     else:
         hint = f"use {1 / MAX_INTERVAL_S:g} to {1 / MIN_INTERVAL_S:g} probes per second"
         raise UsageError(f"--rate: {rate:g} is out of range", hint=hint)
     timeout = usual_timeout if timeout == "" else timeout
-    timeout_s = parse_option("--timeout", timeout, MIN_TIMEOUT_S, MAX_TIMEOUT_S)
+    timeout_s = parse_duration_option("--timeout", timeout, MIN_TIMEOUT_S, MAX_TIMEOUT_S)
     if duration != "":
-        for_s = parse_option("--for", duration, MIN_RUN_S, MAX_RUN_S)
+        for_s = parse_duration_option("--for", duration, MIN_RUN_S, MAX_RUN_S)
         if for_s > interval_s:
             return Pace(interval_s, timeout_s, for_s=for_s, retries=retries, has_usual_interval=is_usual)
         # First starts are spread over an interval, so this run could end before its first probe.

@@ -11,10 +11,10 @@ from typing import Any, get_args, get_origin
 
 from pydantic import TypeAdapter, ValidationError
 
-from meshkit.base.config import document
+from meshkit.base.config import config_files
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml.loader import YamlError
+from meshkit.base.yaml.yaml_loader import YamlError
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.specs import probe_fields
 
@@ -81,7 +81,7 @@ def _convert(key: str, value: str, annotation: Any) -> Any:
 def _read_yaml(key: str, value: str) -> Any:
     hint = "write {KEY: VALUE, KEY: VALUE}, and put values with brackets, commas or backslashes in single quotes"
     try:
-        read = document.read(
+        read = config_files.parse_document(
             value.encode(errors="replace"), is_text=lambda where: probe_fields.is_text((*key.split("."), *where))
         )
     except YamlError:

@@ -6,14 +6,14 @@ import math
 from dataclasses import dataclass
 from time import monotonic
 
-from meshkit.base.protocols import catalog
+from meshkit.base.protocols import protocol_catalog
 from meshkit.probes.reasons import SPARED, ProbeFailed
 from meshkit.probes.sample import Sample
 
 GREETERS = frozenset({"mysql", "ssh", "smtp"})
 """The protocols whose servers always speak first."""
 
-GREETINGS = {protocol: f"greeting of {title}" for protocol, title in catalog.TITLES.items()}
+GREETINGS = {protocol: f"greeting of {title}" for protocol, title in protocol_catalog.TITLES.items()}
 """The first entry of a sample's answers, by protocol. Released versions refuse results with a new field."""
 
 SSH_INTERVAL_S = 2.0
@@ -55,7 +55,7 @@ class Server:
 
     def examine_reply(self, data: bytes) -> None:
         """Remember a greeting that arrived only after the probe had spoken."""
-        if (protocol := catalog.recognize(data)) in GREETERS:
+        if (protocol := protocol_catalog.recognize(data)) in GREETERS:
             self.remember(protocol)
 
 
@@ -69,7 +69,7 @@ class Servers(dict[Key, Server]):
         """The time until which no probe of a server starts, because its first connection still listens."""
 
     def __missing__(self, key: Key) -> Server:
-        server = self[key] = Server(key, is_greeter=key[1] in catalog.GREETING_PORTS)
+        server = self[key] = Server(key, is_greeter=key[1] in protocol_catalog.GREETING_PORTS)
         return server
 
     def exempt(self, target: object) -> None:
@@ -85,7 +85,7 @@ class Servers(dict[Key, Server]):
 
     def admit(self, server: Server, record: Sample) -> None:
         """End a probe without a sample if its connection could get this address blocked."""
-        if server.protocol in catalog.RISKS and not self.may_repeat:
+        if server.protocol in protocol_catalog.RISKS and not self.may_repeat:
             if server.is_reported:
                 raise ProbeFailed(SPARED)
             # The greeting came after its probe had ended. This probe is the last one, even if it gets no answer.

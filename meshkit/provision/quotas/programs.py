@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import IO, Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.redaction.messages import shorten
-from meshkit.clusters.backends.base.clock import Clock
+from meshkit.base.redaction import shorten
+from meshkit.clusters.backends.clock import Clock
 
 TIMEOUT_S = 180.0
 """The limit for one command. ``az vm list-skus`` downloads megabytes."""

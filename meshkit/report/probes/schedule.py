@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.base.config import duration
+from meshkit.base.config import units
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
@@ -28,7 +28,7 @@ def _create_row(entry: ProbeSpec) -> tuple[str, ...]:
         describe(entry),
         ", ".join(entry.sources) or ALL,
         ", ".join(entry.destinations) or default_destination,
-        duration.format_duration(entry.every_s),
+        units.format_duration(entry.every_s),
         _describe_runner(entry),
         ", ".join(entry.expect) or "-",
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.protected_objects import CRD
 from meshkit.services.exports.manifests import create_object

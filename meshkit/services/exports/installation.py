@@ -9,16 +9,15 @@ from functools import partial
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import create_namespace, kubectl
 from meshkit.base.model.changes import Change
-from meshkit.base.model.exposure import NONE
+from meshkit.base.model.exposure import CONTROLLER, NONE, SHARED_NAMESPACE, list_shared_places
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE, list_shared_places
 from meshkit.clusters.admitted_workloads import is_admitted_as
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.pods import get_unready_reason
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.pod_problems import get_unready_reason
+from meshkit.clusters.procedures import Step
+from meshkit.clusters.programs.pod_program import Program
 from meshkit.clusters.protected_objects import CRD, is_managed
-from meshkit.clusters.steps import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import definitions, removal, workloads, zones
 from meshkit.services.exports.manifests import COMPONENT, DNS_SERVER, get_ref

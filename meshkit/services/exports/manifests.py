@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from meshkit.base.kubernetes import MANAGED
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.mesh.federation.dns.zone import EXPORTS_SERVER
 

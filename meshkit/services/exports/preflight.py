@@ -10,9 +10,9 @@ from functools import partial
 from meshkit.base.errors import ForbiddenError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_name, get_value, kubectl, parse_version
+from meshkit.base.model.exposure import OWN_ZONE, STANDARD_ZONE
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import OWN_ZONE, STANDARD_ZONE
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.protected_objects import CRD, is_managed
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import definitions

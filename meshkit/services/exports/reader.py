@@ -9,9 +9,9 @@ from functools import partial
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
+from meshkit.base.model.exposure import SHARED_NAMESPACE, SharedExposure
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context

@@ -6,17 +6,15 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from meshkit.base.events import Note
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
-from meshkit.base.model.exposure import NONE, Place
+from meshkit.base.model.changes import Change, Deletion
+from meshkit.base.model.exposure import CONTROLLER, NONE, SHARED_NAMESPACE, Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.clusters import deletion_plans, namespaces
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters import deletion_plans, own_namespaces
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs import specs
+from meshkit.clusters.procedures import Step
+from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.protected_objects import CRD, is_managed
-from meshkit.clusters.steps import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import definitions, rights, workloads, zones
 from meshkit.services.exports.manifests import COMPONENT, get_ref
@@ -52,7 +50,7 @@ def list_deletions(context: Context, datacenters: Iterable[Datacenter]) -> list[
         if is_installed(context, dc):
             for ref in _list_own_definitions(context.kube[dc.name]).values():
                 yield Deletion(dc.name, CRD, ref.name, why="unless you have such objects")
-            yield from namespaces.plan_deletion(context, dc.name, SHARED_NAMESPACE)
+            yield from own_namespaces.plan_deletion(context, dc.name, SHARED_NAMESPACE)
 
     return deletion_plans.collect(context, find, datacenters)
 
@@ -84,7 +82,7 @@ def remove(context: Context, dc: Datacenter) -> None:
     _remove_roles_of_teams(kube)
     delete_objects(kube, objects)
     _delete_definitions(context, dc)
-    if namespaces.delete_if_unused(context, dc.name, SHARED_NAMESPACE):
+    if own_namespaces.delete_if_unused(context, dc.name, SHARED_NAMESPACE):
         ref = Ref("Namespace", SHARED_NAMESPACE)
         context.wait(TASK, dc.name, lambda: f"{ref} not deleted yet" if kube.get(ref) else "")
 
@@ -135,7 +133,7 @@ def _remove_roles_of_teams(kube: Kube) -> None:
         return
     for ref in map(get_ref, rights.create_for_teams()):
         if kube.get(ref):
-            kube.patch(ref, {"metadata": {"ownerReferences": [specs.create_owner_reference(definition)]}})
+            kube.patch(ref, {"metadata": {"ownerReferences": [pod_specs.create_owner_reference(definition)]}})
 
 
 def _list_own_definitions(kube: Kube) -> dict[str, Ref]:

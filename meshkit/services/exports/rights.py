@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.services.exports.definitions import GROUP
 from meshkit.services.exports.manifests import DNS_SERVER, create_object
 from meshkit.services.exports.pod.documents import PEERS

@@ -8,10 +8,9 @@ from functools import partial
 
 from meshkit.base.errors import ConflictError
 from meshkit.base.model.changes import Change
-from meshkit.base.model.exposure import NONE, Place
+from meshkit.base.model.exposure import NONE, SHARED_NAMESPACE, Place, SharedExposure
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import obstacles
 from meshkit.services.exports import reader, zones

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from meshkit.base.model.exposure import NONE, PROXY_LABELS
+from meshkit.base.model.exposure import CONTROLLER, CONTROLLER_PORT, NONE, PROXY_LABELS
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.shared_exposure import CONTROLLER, CONTROLLER_PORT
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import RUNTIME, Program
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import images, versions
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.dns.zone import EXPORTS_PORT, EXPORTS_TTL_S
@@ -32,12 +31,13 @@ PROGRAM = Program(
         "meshkit/services/expose/pod/proxy_names.py",
         "meshkit/services/expose/pod/record_format.py",
         "meshkit/services/expose/pod/status_page.py",
-        "meshkit/base/model/*exposure.py",
+        "meshkit/base/model/exposure.py",
         "meshkit/clusters/backends/kube_paths.py",
         "meshkit/base/files/formats.py",
         "meshkit/base/errors.py",
         "meshkit/base/kubernetes.py",
-        "meshkit/base/redaction/*.py",
+        "meshkit/base/redaction.py",
+        "meshkit/base/secret_patterns.py",
     ),
     is_updated_in_place=True,
 )
@@ -79,7 +79,7 @@ def create_controller(federation: Federation, dc: Datacenter) -> Iterator[Manife
     ports = [{"name": "http", "port": CONTROLLER_PORT}]
     yield _create_service(CONTROLLER, ports)
     probe = datacenter_values.probe_values(federation, dc, "")
-    container = specs.create_container(
+    container = pod_specs.create_container(
         PROGRAM.name,
         image=probe.get("imagePython") or DEFAULT_IMAGE,
         command=PROGRAM.create_command(),
@@ -102,7 +102,7 @@ def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manife
     yield _create_service(DNS_SERVER, ports)
     budget = {"maxUnavailable": 1, "selector": _select(DNS_SERVER), EVICTION_POLICY: "AlwaysAllow"}
     yield create_object("PodDisruptionBudget", DNS_SERVER, spec=budget)
-    container = specs.create_container(
+    container = pod_specs.create_container(
         "dns",
         image=f"{federation.image_registry or images.DEFAULT}/{COREDNS}",
         command=["/coredns", "-conf", "/dns/Corefile"],
@@ -140,7 +140,7 @@ def _create_deployment(
         "resources": RESOURCES,
         "volumeMounts": [{"name": "files", "mountPath": f"/{container['name']}", "readOnly": True}],
     }
-    template = specs.create_template(
+    template = pod_specs.create_template(
         [container | common],
         labels={COMPONENT: name},
         annotations={"meshkit.dev/program": digest},

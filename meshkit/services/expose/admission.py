@@ -16,9 +16,9 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import find_difference, kubectl
 from meshkit.base.model.exposure import Place, ProxySettings
 from meshkit.clusters.admitted_workloads import is_unchanged_by
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs import specs
+from meshkit.clusters.programs import pod_specs
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_objects
 from meshkit.services.expose.pod import proxy_names
@@ -122,7 +122,7 @@ def _create_pod(template: Manifest, place: Place, *, copies: int) -> Manifest:
     ]
     # The proxies' ServiceAccount may not exist yet.
     spec = template["spec"] | {"containers": containers, "serviceAccountName": "default"}
-    return specs.create_pod(PROXY, template | {"spec": spec}, namespace=place.namespace)
+    return pod_specs.create_pod(PROXY, template | {"spec": spec}, namespace=place.namespace)
 
 
 def _validate(kube: Kube, pod: Manifest) -> str:

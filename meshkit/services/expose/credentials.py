@@ -13,10 +13,10 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.redaction.messages import remember
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.base.redaction import remember
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.names import CA

@@ -10,7 +10,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_files import DAMAGE
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY

@@ -16,7 +16,7 @@ from meshkit.base.files.inputs import read_limited
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import ExposeRequest, Exposure, Jwt, Place, Source
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.expose import (
     headless,

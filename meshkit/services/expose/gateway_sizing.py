@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.events import Note
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.federation.context import Context
 
@@ -17,4 +17,4 @@ def warn_if_outdated(context: Context) -> None:
             "the mesh gateways allow only 1,024 connections and little memory, so a busy exposure can cut off the "
             "others and Consul's servers. Update the gateways: meshkit federate"
         )
-        context.observe(Note(hints.complete(text)))
+        context.observe(Note(invocation.complete_hint(text)))

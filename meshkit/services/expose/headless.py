@@ -8,7 +8,7 @@ from dataclasses import replace
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.exposure import ExposeRequest, Exposure, Member
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import members, proxy_ports
 from meshkit.services.expose.members import HeadlessService

@@ -17,7 +17,7 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, is_ready, kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import runs

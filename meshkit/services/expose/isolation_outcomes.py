@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.exposure import EVERYONE, Exposure, Place
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.proxy_names import PROXY
 

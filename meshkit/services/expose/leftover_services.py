@@ -14,7 +14,7 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import MANAGED, get_labels, get_name, get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import PROXY_LABELS, Place
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.deploy import routed_services
 from meshkit.mesh.federation.context import Context

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Exposure
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.services.expose.planning.objects import create_object, is_own, is_own_service
 from meshkit.services.expose.planning.services import is_headless
 

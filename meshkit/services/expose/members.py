@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
 from meshkit.base.model.exposure import ExposedPort, Exposure
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.pods import find_unready_containers
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.pod_problems import find_unready_containers
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.planning import services
 from meshkit.services.expose.planning.services import is_headless

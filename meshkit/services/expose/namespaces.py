@@ -14,7 +14,7 @@ from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, Usa
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.proxy_config import find_places

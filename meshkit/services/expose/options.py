@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from meshkit.base.config.duration import format_duration, parse_option
+from meshkit.base.config.units import format_duration, parse_duration_option
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import DEFAULT, NONE, ExposeRequest, Exposure
 from meshkit.services.expose import members
@@ -55,7 +55,7 @@ def parse_outage(given: str | float) -> float:
     if given == DEFAULT:
         return 0
     try:
-        seconds = parse_option("--survive-outage", given, MIN_OUTAGE_S, MAX_OUTAGE_S)
+        seconds = parse_duration_option("--survive-outage", given, MIN_OUTAGE_S, MAX_OUTAGE_S)
     except UsageError as error:
         error.hint = "use a duration from 1.5s to 1m, such as 15s"
         raise

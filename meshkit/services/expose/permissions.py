@@ -13,7 +13,7 @@ from meshkit.base import denials
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters import clients
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.consul.names import CA
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.desired import discover

@@ -10,8 +10,8 @@ from typing import Annotated
 
 from pydantic import BeforeValidator, Field, ValidationError
 
-from meshkit.base.config import file, schema_base
-from meshkit.base.config.problem import Problem
+from meshkit.base.config import config_files, schema_base
+from meshkit.base.config.config_files import Problem
 from meshkit.base.config.schema_base import SchemaModel, convert_null
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
@@ -96,12 +96,12 @@ def load(federation: Federation, path: str = "", options: Sequence[str] = ()) ->
 
 
 def _read(path: Path | str, names: Sequence[str]) -> _File:
-    name, found = file.read(path, EXAMPLE)
+    name, found = config_files.read(path, EXAMPLE)
     try:
         parsed = _File.model_validate(found.data)
     except ValidationError as error:
         invalid = schema_base.problems(error, _File, lambda _: False)
-        raise file.create_error(name, found, [*found.problems, *invalid], EXAMPLE) from None
+        raise config_files.create_error(name, found, [*found.problems, *invalid], EXAMPLE) from None
     known = sorted(set(CLOUDS.values()))
     problems = [
         *found.problems,
@@ -109,7 +109,7 @@ def _read(path: Path | str, names: Sequence[str]) -> _File:
         *(Problem(("clusters", key), text) for key in parsed.clusters if (text := _check_key(key, names))),
     ]
     if problems:
-        raise file.create_error(name, found, problems, EXAMPLE)
+        raise config_files.create_error(name, found, problems, EXAMPLE)
     return parsed
 
 

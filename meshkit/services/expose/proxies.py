@@ -10,14 +10,13 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
-from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.pods import PodError, get_unready_reason
+from meshkit.clusters.pod_problems import PodError, get_unready_reason
+from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_own_secret
-from meshkit.clusters.steps import Step
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.pod.expected_exposures import INDEX

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.base.pod.kubernetes import ACCOUNT
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.pod.pod_kubernetes import ACCOUNT
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.services.expose.pod.proxy_names import CACHE, PROGRAM_MAP, PROXY, RULES
 
 TOKEN_S = 600

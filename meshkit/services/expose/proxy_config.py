@@ -7,9 +7,8 @@ from dataclasses import replace
 
 from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_value
-from meshkit.base.model.exposure import Exposure, Place, ProxySettings
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.pod.expected_exposures import IMPORTS_KEY, INDEX
 from meshkit.services.expose import documents

@@ -13,10 +13,10 @@ from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import RUNTIME, Program
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.expose import proxy_account, proxy_config
@@ -81,7 +81,7 @@ PROGRAM = Program(
         RUNTIME,
         "meshkit/services/expose/pod/*.py",
         "meshkit/base/model/thresholds.py",
-        "meshkit/base/protocols/headers.py",
+        "meshkit/base/protocols/header_fields.py",
         *GREETING_FILES,
     ),
     is_updated_in_place=True,
@@ -167,7 +167,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     else:
         uid = {"fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.uid"}}
         agent["env"] = [*agent["env"], {"name": UID_VARIABLE, "valueFrom": uid}]
-    template = specs.create_template(
+    template = pod_specs.create_template(
         containers,
         labels=POD_LABELS,
         annotations={
@@ -194,22 +194,22 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     }
 
 
-def choose_user(namespace: str) -> specs.User:
+def choose_user(namespace: str) -> pod_specs.User:
     """Return the user of a namespace's proxies. It is the same in each run, and seldom that of another namespace."""
-    return replace(specs.DEFAULT_USER, uid=USER_IDS[zlib.crc32(namespace.encode()) % len(USER_IDS)])
+    return replace(pod_specs.DEFAULT_USER, uid=USER_IDS[zlib.crc32(namespace.encode()) % len(USER_IDS)])
 
 
 def create_placement(
-    probe: Mapping[str, Any], dc: Datacenter, selector: Manifest, user: specs.User = specs.DEFAULT_USER
+    probe: Mapping[str, Any], dc: Datacenter, selector: Manifest, user: pod_specs.User = pod_specs.DEFAULT_USER
 ) -> dict[str, Any]:
     """Return the arguments for a template whose pods are spread over the nodes that the mesh probe may use.
 
     OpenShift refuses ``user``, and assigns each namespace its own ID.
     """
     return {
-        "user": specs.ASSIGNED_USER if dc.platform == "openshift" else user,
+        "user": pod_specs.ASSIGNED_USER if dc.platform == "openshift" else user,
         "security": {} if dc.platform == "openshift" else {"fsGroup": user.gid},
-        "nodeSelector": {**specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
+        "nodeSelector": {**pod_specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
         "topologySpreadConstraints": [
             {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": selector}
             for key in ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
@@ -222,7 +222,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
     applied = proxy_settings.add_defaults(settings)
     mounts = [{"name": "envoy", "mountPath": "/envoy"}, PROGRAM.create_mount()]
     create = partial(
-        specs.create_container,
+        pod_specs.create_container,
         workingDir="/envoy",
         imagePullPolicy=probe.get("imagePullPolicy") or "IfNotPresent",
         volumeMounts=mounts,

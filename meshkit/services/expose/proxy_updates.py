@@ -11,7 +11,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.admitted_workloads import is_admitted_as
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import credentials, leftover_services, member_records, proxy_objects

@@ -7,7 +7,7 @@ from functools import partial
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import Place
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import namespaces, proxy_index
 from meshkit.services.expose.proxy_config import find_places

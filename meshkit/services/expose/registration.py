@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.model.exposure import Place
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation.server_versions import find_oldest_version
 from meshkit.services.expose.planning.configs import get_identity

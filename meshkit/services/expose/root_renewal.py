@@ -10,7 +10,7 @@ from functools import partial
 
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import mesh_ca
 from meshkit.mesh.federation.shared_state import read_secrets

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import namespaces
 

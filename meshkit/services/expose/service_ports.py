@@ -10,7 +10,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import PROTOCOLS, ExposedPort, ExposeRequest, Exposure, Source
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.planning.objects import is_own_service
 from meshkit.services.expose.planning.services import APP_PROTOCOLS, detect_protocol

@@ -11,7 +11,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.probes.control import command_records
 from meshkit.services.expose import exposures, namespaces, proxy_config, proxy_status, traffic_rules

@@ -13,7 +13,7 @@ from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Finished, Note, Started
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, split_all
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.protocols.catalog import RISKS
+from meshkit.base.protocols.protocol_catalog import RISKS
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import exposures, isolation, namespaces, proxy_status
 from meshkit.services.expose.pod.proxy_names import DENIED, READY, REFUSAL, UNKNOWN, UNREACHABLE

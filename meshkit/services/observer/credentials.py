@@ -6,9 +6,9 @@ from functools import partial
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.observer import NAME, NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.steps import Step
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.steps.settings import create_accessor
 from meshkit.services.exports.manifests import create_object

@@ -10,10 +10,10 @@ from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import kubectl, parse_version
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.observer import NAME, NAMESPACE, SELECTOR
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.pods import get_unready_reason
-from meshkit.clusters.steps import Step
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE, SELECTOR
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.pod_problems import get_unready_reason
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports.installation import find_outdated
 from meshkit.services.exports.manifests import get_ref

@@ -6,15 +6,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.observer import NAMESPACE, ON_CALL, TEAM
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters import deletion_plans, namespaces
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.model.observer_protocol import NAMESPACE, ON_CALL, TEAM
+from meshkit.clusters import deletion_plans, own_namespaces
+from meshkit.clusters.backends.client_protocols import Kube, Ref
+from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_managed
-from meshkit.clusters.steps import Step
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports.manifests import get_ref
 from meshkit.services.exports.removal import delete_objects
@@ -41,7 +40,7 @@ def list_deletions(context: Context, datacenters: Iterable[Datacenter]) -> list[
     """Return the deletions that ``remove`` needs an approval for. Skip unreachable clusters."""
 
     def find(dc: Datacenter) -> list[Deletion]:
-        return namespaces.plan_deletion(context, dc.name, NAMESPACE) if is_installed(context, dc) else []
+        return own_namespaces.plan_deletion(context, dc.name, NAMESPACE) if is_installed(context, dc) else []
 
     return deletion_plans.collect(context, find, datacenters)
 
@@ -57,7 +56,7 @@ def remove(context: Context, dc: Datacenter) -> None:
     kube.delete(credentials.SECRET)
     for name in (NAMESPACE, SHARED_NAMESPACE, dc.namespace):
         _delete_bindings(kube, name)
-    if namespaces.delete_if_unused(context, dc.name, NAMESPACE):
+    if own_namespaces.delete_if_unused(context, dc.name, NAMESPACE):
         hint = f"if GitOps creates namespace {NAMESPACE} again, remove it from git first"
         context.wait(TASK, dc.name, lambda: f"{namespace} not deleted yet" if kube.get(namespace) else "", hint=hint)
     kube.delete(_get_marker(dc))

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.observer import NAME, NAMESPACE, ON_CALL, TEAM
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.base.pod import gateways
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE, ON_CALL, TEAM
+from meshkit.base.pod import keeper_addresses
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.exports.definitions import GROUP
@@ -60,7 +60,9 @@ def create_for_teams(dc: Datacenter, *, has_exports: bool) -> Iterator[Manifest]
 
     These parts lack logs and the records of outages, which can show other teams' requests.
     """
-    documents = allow("", ["configmaps"], ["get"], names=[FEDERATION_CONFIGMAP, INDEX, RULES, gateways.CONFIG_MAP])
+    documents = allow(
+        "", ["configmaps"], ["get"], names=[FEDERATION_CONFIGMAP, INDEX, RULES, keeper_addresses.CONFIG_MAP]
+    )
     yield create_object("Role", TEAM, dc.namespace, rules=[*WORKLOADS, documents])
     yield create_object("Role", TEAM, NAMESPACE, rules=list(OBSERVER_ACCESS))
     yield create_object("ClusterRole", TEAM, namespace="", rules=[*APPLICATIONS, _allow_tokens(TEAM)])
@@ -79,7 +81,7 @@ def create_for_observer(dc: Datacenter) -> Iterator[Manifest]:
     ]
     yield from _grant(in_cluster, namespace="")
     yield from _grant([allow("", ["secrets"], ["get"], names=[NAME])], NAMESPACE)
-    addresses = [allow("", ["pods"], ["list"]), allow("", ["configmaps"], ["get"], names=[gateways.CONFIG_MAP])]
+    addresses = [allow("", ["pods"], ["list"]), allow("", ["configmaps"], ["get"], names=[keeper_addresses.CONFIG_MAP])]
     yield from _grant(addresses, dc.namespace)
 
 

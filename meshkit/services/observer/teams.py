@@ -6,11 +6,10 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.events import Note
-from meshkit.base.model.exposure import Exposure
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.observer import ON_CALL
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Permission
+from meshkit.base.model.observer_protocol import ON_CALL
+from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.mesh.federation.context import Context
 
 Limits = Mapping[str, frozenset[str]]

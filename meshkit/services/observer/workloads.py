@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import create_namespace
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.observer import LABELS, NAME, NAMESPACE, PORT
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs import specs
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import RUNTIME, Program
+from meshkit.base.model.observer_protocol import LABELS, NAME, NAMESPACE, PORT
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.exports.manifests import create_object
 from meshkit.services.expose.proxy_objects import create_placement
@@ -25,7 +25,7 @@ PROGRAM = Program(
         "meshkit/services/observer/pod/*.py",
         "meshkit/services/expose/pod/proxy_names.py",
         "meshkit/mesh/consul/names.py",
-        "meshkit/base/model/observer.py",
+        "meshkit/base/model/observer_protocol.py",
     ),
     is_updated_in_place=True,
 )
@@ -52,7 +52,7 @@ def create_all(federation: Federation, dc: Datacenter) -> Iterator[Manifest]:
 def _create_deployment(federation: Federation, dc: Datacenter) -> Manifest:
     probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": LABELS}
-    container = specs.create_container(
+    container = pod_specs.create_container(
         PROGRAM.name,
         image=probe.get("imagePython") or DEFAULT_IMAGE,
         command=PROGRAM.create_command(dc.namespace, SHARED_NAMESPACE),
@@ -61,7 +61,7 @@ def _create_deployment(federation: Federation, dc: Datacenter) -> Manifest:
         volumeMounts=[PROGRAM.create_mount()],
         startupProbe={"exec": {"command": CONNECT}, "periodSeconds": 2, "timeoutSeconds": 10, "failureThreshold": 60},
     )
-    template = specs.create_template(
+    template = pod_specs.create_template(
         [container],
         labels=LABELS,
         annotations={"meshkit.dev/program": PROGRAM.digest[:16]},

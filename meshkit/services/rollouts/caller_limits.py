@@ -9,7 +9,7 @@ from meshkit.base.errors import ForbiddenError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import EVERYONE, Exposure
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.release import Expose

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import ExposedPort, Exposure
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.release import Expose
 from meshkit.deploy.routed_services import SUFFIX

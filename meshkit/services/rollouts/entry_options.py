@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from meshkit.base.config.duration import format_duration
+from meshkit.base.config.units import format_duration
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import ExposeRequest, Exposure
 from meshkit.deploy.release import Expose

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from meshkit.base.config.duration import format_duration
+from meshkit.base.config.units import format_duration
 from meshkit.base.model.exposure import EVERYONE, Exposure
 
 

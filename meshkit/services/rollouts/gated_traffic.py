@@ -10,7 +10,7 @@ from functools import partial
 from meshkit.base.errors import DeadlineError, MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy.routed_services import Routes
 from meshkit.deploy.run import Run

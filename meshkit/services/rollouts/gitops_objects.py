@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml.text import dump_yaml
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.yaml.yaml_writer import dump_yaml
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy.release import Release
 from meshkit.mesh.federation.gitops import argocd, flux
 from meshkit.mesh.federation.gitops.rendering import RenderedRelease, Repository

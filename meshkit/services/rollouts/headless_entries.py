@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import Exposure, Place, Source
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.release import Expose, Release
 from meshkit.deploy.target import Target

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from meshkit.base.kubernetes import get_name, get_value
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 
 CLOUD_CLASSES = ("alb", "gce", "azure")
 """Words in the usual class names of the clouds' Ingresses, as in gce-internal and azure/application-gateway."""

@@ -8,7 +8,7 @@ from functools import partial
 
 from meshkit.base.events import Finished
 from meshkit.base.model.exposure import Exposure
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session

@@ -8,7 +8,7 @@ from dataclasses import replace
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import EVERYONE, Exposure, Place, Source
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import rendered_objects, routed_services
 from meshkit.deploy.release import Expose, Release
 from meshkit.deploy.routed_services import SUFFIX

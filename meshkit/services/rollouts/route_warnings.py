@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_selected
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.routed_services import PODS_LABEL, SUFFIX
 from meshkit.services.rollouts import ingresses

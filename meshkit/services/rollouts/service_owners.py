@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import MANAGED
+from meshkit.base.kubernetes import MANAGED, merge_values
 from meshkit.base.model.exposure import PROXY_LABELS, Exposure
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import rendered_objects, routed_services
 from meshkit.services.expose.planning.objects import is_own_service
 
@@ -20,9 +19,9 @@ def hand_over(kube: Kube, exposed: Iterable[Exposure]) -> None:
         ownership = rendered_objects.get_ownership(each.release, each.namespace)
         found = kube.get(ref)
         if found and is_own_service(found):
-            kube.patch(ref, merge(ownership, {"metadata": {"labels": dict.fromkeys(PROXY_LABELS)}}))
+            kube.patch(ref, merge_values(ownership, {"metadata": {"labels": dict.fromkeys(PROXY_LABELS)}}))
         elif found and not routed_services.is_routed(found) and not kube.get(replace(ref, name=each.service)):
-            kube.create(merge(routed_services.create_pods_service(found), ownership))
+            kube.create(merge_values(routed_services.create_pods_service(found), ownership))
 
 
 def take_back(kube: Kube, exposed: Iterable[Exposure], installed: Sequence[Manifest]) -> None:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement, Path
 from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.probes.nodes import diagnosis

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from itertools import groupby, permutations
 from typing import NamedTuple
 
-from meshkit.base.platforms.catalog import get_title
+from meshkit.base.platforms.platform_catalog import get_title
 from meshkit.report.formatting import count, format_duration, format_share
 from meshkit.report.html.markup import Markup, scroll, tag
 from meshkit.report.traffic_output import Group, format_rate, format_throughput, is_failing, sort_flows

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
 from meshkit.base.model.federation_state import ListedProblem, ListedSeverity
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.report.formatting import format_period
 from meshkit.report.html.markup import Content, Markup, sign, tag
 from meshkit.ui.background_jobs import Job
@@ -29,7 +29,7 @@ def heading(title: str, text: Content = None, *buttons: Markup) -> Markup:
 
 def fix(hint: str) -> Markup | None:
     """Return a hint with its command, which can be copied."""
-    hint = hints.complete(hint)
+    hint = invocation.complete_hint(hint)
     found = COMMAND.fullmatch(hint)
     if not found:
         return tag("small", hint) if hint else None

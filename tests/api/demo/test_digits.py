@@ -16,7 +16,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.model.exposure import ExposeRequest
 from meshkit.base.model.federation_state import ServiceFailover
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import service_failover
 from meshkit.mesh.federation.caller import Caller

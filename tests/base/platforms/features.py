@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 
 GROUPS = {
     "aws-controller": "elbv2.k8s.aws",

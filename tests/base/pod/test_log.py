@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from meshkit.base.pod import log
-from meshkit.clusters.programs import archive
+from meshkit.clusters.programs import zip_archives
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
@@ -133,8 +133,8 @@ def test_number_of_different_bugs_is_limited(capsys):
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda each: each.module)
 def test_each_program_logs_uncaught_bugs_once(program, tmp_path):
     module = program.module.replace(".", "/") + ".py"
-    files = archive.read(program.archive) | {module: BROKEN_MODULE.encode()}
-    (tmp_path / "program.zip").write_bytes(archive.write(files))
+    files = zip_archives.read(program.archive) | {module: BROKEN_MODULE.encode()}
+    (tmp_path / "program.zip").write_bytes(zip_archives.write(files))
 
     done = run_python("-I", tmp_path / "program.zip", SECRET)
 

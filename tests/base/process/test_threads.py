@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.pod import server
+from meshkit.base.pod import pod_server
 from meshkit.base.process import threads
 from meshkit.cli import output_filter
-from meshkit.clusters import background_installs, concurrent_calls
+from meshkit.clusters import concurrent_calls, session
 
 SOURCE = Path(threads.__file__).parents[2]
 STORES_EXCEPTIONS = {"ThreadPoolExecutor", "ProcessPoolExecutor", "Future", "ensure_future", "create_task"}
@@ -21,7 +21,7 @@ READ_RESULTS = {
     "lab/traffic/api_path.py": "asyncio logs the exception of a task that has no references left",
     "base/process/threads.py": "the pool reads all futures",
     "clusters/backends/helm_command.py": "it reads its only future, and asyncio logs a task's unread exception",
-    "clusters/lazy_values.py": "each caller reads the future",
+    "clusters/concurrent_calls.py": "each caller reads the future",
     "mesh/keeper/pod/gateway/moves.py": "it reads all results, and the first exception fails the task",
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
@@ -128,7 +128,7 @@ def test_second_bug_is_reported(caplog):
 
 
 def test_stopped_install_reports_its_bug(caplog):
-    installs = background_installs.BackgroundInstalls()
+    installs = session.BackgroundInstalls()
     installs.start("aks", lambda _: fail(KeyError()))
     installs.start("eks", lambda _: fail(MeshkitError("stopped")))
     installs.stop()
@@ -136,7 +136,7 @@ def test_stopped_install_reports_its_bug(caplog):
 
 
 def test_server_logs_bug_of_page_without_its_text(capsys, logged_bugs):
-    with server.create_server("127.0.0.1", 0, {"/": lambda _: fail(KeyError("private"))}) as serving:
+    with pod_server.create_server("127.0.0.1", 0, {"/": lambda _: fail(KeyError("private"))}) as serving:
         client = http.client.HTTPConnection(*serving.server_address)
         client.request("GET", "/")
         serving.handle_request()

@@ -1,6 +1,6 @@
 """List the responses on which meshkit's parser differs from h11 on purpose.
 
-tests/base/protocols/test_http1.py compares the examples with h11, and integration/probes/test_curl.py with curl.
+tests/base/protocols/test_http1_parser.py compares the examples with h11, and integration/probes/test_curl.py with curl.
 """
 
 from __future__ import annotations

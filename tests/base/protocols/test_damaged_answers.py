@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.steps import MAX_TEXT, Hello, Inbox, Receive
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.exchange_steps import MAX_TEXT, Hello, Inbox, Receive
 
 STARTS = {
     "mysql": [b"\x05\0\0\0\x0a5.7\0", b"\x09\0\0\0\xff", b"\x05\0\0\0\x0a5.7\0\x02\0\0\2\xfe"],
@@ -23,7 +23,7 @@ STARTS = {
 
 
 def run(protocol, parts):
-    exchange = catalog.start(protocol, Hello(authority="server"), Inbox())
+    exchange = protocol_catalog.start(protocol, Hello(authority="server"), Inbox())
     left = iter(filter(None, parts))
     try:
         step = next(exchange)

@@ -18,9 +18,9 @@ from fakes.servers import CertificateFiles, api_server, kubeconfig, serve_https,
 from fuzz.mutation import mutate
 from fuzz.targets import kubeconfigs
 from meshkit.base.errors import ForbiddenError, UnreachableError, UsageError
-from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
-from meshkit.clusters.backends.kube import KubeClient
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.base.yaml import kubeconfig_yaml
+from meshkit.clusters.backends.kube_client import KubeClient
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 
 CANARY = "canary-of-a-token"
 VERSION = {"/version": (200, '{"gitVersion": "v1.34.4"}')}

@@ -9,14 +9,14 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from clusters.backends.test_helm import STATUS, helm
+from clusters.backends.test_helm_client import STATUS, helm
 from fakes.servers import CertificateFiles, api_server, kubeconfig, pod_server, serve_https
 from meshkit.base.errors import ForbiddenError, LostConnectionError, MeshkitError
 from meshkit.base.process import repeats
-from meshkit.clusters.backends.base.kube import Permission, Ref
-from meshkit.clusters.backends.consul.client import ConsulClient
-from meshkit.clusters.backends.kube import KubeClient
-from meshkit.clusters.backends.kube_writes import has_content
+from meshkit.clusters.backends.client_protocols import Permission, Ref
+from meshkit.clusters.backends.consul_client import ConsulClient
+from meshkit.clusters.backends.kube_client import KubeClient
+from meshkit.clusters.backends.kube_requests import has_content
 from meshkit.lab.traffic.api_path import Relay
 from meshkit.lab.traffic.settings import ApiPath
 

@@ -23,7 +23,7 @@ from fakes.federation import FakeFederation, described, officially
 from fakes.kube import FakeCluster
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture.live import capture_target, container
 from meshkit.diagnosis.connectivity import workload as connectivity_workload
 from meshkit.diagnosis.trace.plain.collect import containers as trace_containers

@@ -7,17 +7,13 @@ from unittest.mock import Mock, create_autospec
 import pytest
 
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.base.model.nodes import LostNode
-from meshkit.clusters.backends.base.access import is_read
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.helm import Helm
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.model.federation_state import LostNode
+from meshkit.clusters.backends.client_protocols import Consul, Helm, Kube, Ref, is_read
 from meshkit.clusters.wrappers import composition
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards
-from meshkit.clusters.wrappers.helm import HelmWrapper
-from meshkit.clusters.wrappers.kube import KubeWrapper
-from meshkit.clusters.wrappers.leases import LeasedConsul, LeasedHelm, LeasedKube
-from meshkit.clusters.wrappers.lost_nodes import NodeAwareKube
+from meshkit.clusters.wrappers.fallback_paths import NodeAwareKube
+from meshkit.clusters.wrappers.wrapper_bases import HelmWrapper, KubeWrapper
+from meshkit.clusters.wrappers.write_guards import LeasedConsul, LeasedHelm, LeasedKube
 
 WRITES = {
     Kube: "create apply patch delete exec loopback_send forward",

@@ -7,7 +7,7 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.kubernetes import create_namespace
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.wrappers import shared_reads
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import yaml
 
+from meshkit.base import redaction
 from meshkit.base.errors import UsageError
-from meshkit.base.redaction import messages
-from meshkit.clusters.backends import kubeconfig, kubeconfig_files
+from meshkit.clusters.backends import kubeconfig_files, kubeconfig_login
 from meshkit.clusters.backends.credential_plugin import PluginLogin
-from meshkit.clusters.backends.credentials import StaticLogin
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
+from meshkit.clusters.backends.static_credentials import StaticLogin
 
 CANARY = "canary4711"
 _TEXT = f"""\
@@ -49,7 +49,7 @@ WORDS = [b"null", b"~", b"[]", b"{}", b"---\n", b"*c", b"!!binary ", b"\\0", b"\
 
 def read(data: bytes) -> None:
     """Read all contexts, without running their programs and without connecting."""
-    messages.forget_all()
+    redaction.forget_all()
     kubeconfig_files._merge.cache_clear()
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "config")
@@ -57,8 +57,8 @@ def read(data: bytes) -> None:
         errors = list(kubeconfig_files.merge(str(path)).errors)
         for entry in read_contexts(str(path)):
             try:
-                cluster, user = kubeconfig._find_entries(entry.name, str(path))
-                kubeconfig.read_endpoint("context", cluster, user)
+                cluster, user = kubeconfig_login._find_entries(entry.name, str(path))
+                kubeconfig_login.read_endpoint("context", cluster, user)
                 StaticLogin("context", user)
                 if "exec" in user.fields:
                     PluginLogin("context", user, cluster, person=False)

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from meshkit.base.errors import UsageError
-from meshkit.base.redaction.messages import forget_all
+from meshkit.base.redaction import forget_all
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.common.headers import parse_headers
 from meshkit.diagnosis.trace.common.sockets import parse_sockets

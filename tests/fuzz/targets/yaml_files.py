@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml import loader as yaml_loader
-from meshkit.base.yaml.text import dump_yaml
+from meshkit.base.yaml import yaml_loader
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.mesh.federation.mesh_yaml import build
 from meshkit.probes.specs import probes
 

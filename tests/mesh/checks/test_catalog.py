@@ -12,17 +12,19 @@ from fakes.clock import START
 from meshkit.base.model.federation import Promotion
 from meshkit.base.model.federation_state import (
     CertificateState,
+    Crowding,
+    Deadline,
     EnvoyState,
     FederationState,
     FullVolume,
     GatewayState,
     LinkState,
+    LostNode,
+    RenewalState,
     ServerState,
     ServiceFailover,
 )
-from meshkit.base.model.nodes import Crowding, LostNode
 from meshkit.base.model.problems import Problem
-from meshkit.base.model.renewal import Deadline, RenewalState
 from meshkit.diagnosis.health.gateway_limits import Refusals
 from meshkit.diagnosis.health.gateway_limits import add as add_refusals
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES

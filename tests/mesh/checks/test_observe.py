@@ -13,9 +13,8 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.federation_state import FederationState, ServerState
-from meshkit.base.model.nodes import LostNode
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.federation_state import FederationState, LostNode, ServerState
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.mesh.checks import check, wan

@@ -14,7 +14,7 @@ import yaml
 from fakes.federation import described, officially
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import images as lab_images
 from meshkit.lab import toolchain
 from meshkit.mesh.consul import envoy_versions, images, versions

@@ -14,7 +14,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.steps import gateways, preflight, trust

@@ -14,7 +14,7 @@ from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
 from meshkit.base.errors import ElectionError
 from meshkit.base.model.changes import Change
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import runner
 from meshkit.probes.control.agent_names import PROBE_RELEASE

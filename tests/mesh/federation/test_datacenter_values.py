@@ -13,8 +13,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul.names import TOKENS
 from meshkit.mesh.consul.values import upstream_ports
@@ -162,11 +161,11 @@ def test_upstream_ports_depend_on_position() -> None:
 @given(MAPPINGS, MAPPINGS)
 def test_merge_replaces_all_values_except_mappings(base: dict[str, Any], over: dict[str, Any]) -> None:
     before = json.dumps([base, over])
-    merged = merge(base, over)
+    merged = merge_values(base, over)
     assert set(merged) == set(base) | set(over)
     for key, value in merged.items():
         if isinstance(base.get(key), dict) and isinstance(over.get(key), dict):
-            assert value == merge(base[key], over[key])
+            assert value == merge_values(base[key], over[key])
         else:
             assert value == (over[key] if key in over else base[key])
     assert json.dumps([base, over]) == before
@@ -174,7 +173,7 @@ def test_merge_replaces_all_values_except_mappings(base: dict[str, Any], over: d
 
 @given(MAPPINGS)
 def test_merge_is_idempotent(base: dict[str, Any]) -> None:
-    assert merge(base, base) == base == merge(base, {}) == merge({}, base)
+    assert merge_values(base, base) == base == merge_values(base, {}) == merge_values({}, base)
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import list_differences
 

@@ -10,7 +10,7 @@ import pytest
 from fakes.federation import FakeFederation
 from fakes.kube import LoadBalancers
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.checks import check
 from meshkit.mesh.checks.catalog import FEDERATION_CHECKS
 from meshkit.mesh.federation import runner

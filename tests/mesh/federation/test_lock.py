@@ -14,7 +14,7 @@ from fakes.federation import FakeFederation, described
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Finished
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.federation import lock, runner, shared_state, state_refresh

@@ -10,7 +10,7 @@ import pytest
 from fakes.federation import FakeFederation
 from fakes.volumes import PERIOD_S
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.rotation import ca, tokens

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.checks import check
 from meshkit.mesh.checks.gateways import CHECKS
 from meshkit.mesh.federation import runner

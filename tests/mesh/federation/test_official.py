@@ -8,7 +8,7 @@ import json
 import pytest
 
 from fakes.federation import FakeFederation, officially
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.names import SERVER_API, SERVER_SETTINGS, TOKENS
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired import discover

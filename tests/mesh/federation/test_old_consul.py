@@ -7,7 +7,7 @@ import pytest
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL
-from meshkit.clusters.backends.base.consul import Member
+from meshkit.clusters.backends.client_protocols import Member
 from meshkit.mesh.consul import capabilities, upgrades
 from meshkit.mesh.federation import runner, service_failover
 from meshkit.mesh.federation.desired import defaults

@@ -11,9 +11,8 @@ from fakes.kube import Rollout
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note, Progress, TaskFailed
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.pods import PodError
-from meshkit.clusters.refused_pods import RETRY_ANNOTATION
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.pod_problems import RETRY_ANNOTATION, PodError
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.install.upgrade_target import UpgradeTarget
 from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan

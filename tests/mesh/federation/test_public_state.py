@@ -8,7 +8,7 @@ import pytest
 import released
 from fakes.federation import FakeFederation, dump_for_release
 from meshkit.base.errors import ForbiddenError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import manifests, public_state, shared_state, state_refresh
 from meshkit.mesh.federation.desired import readable_state
 from meshkit.mesh.federation.state.secrets import GOSSIP

@@ -9,7 +9,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import CombinedError, ElectionError, MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Note, Started, TaskFailed
 from meshkit.base.model.changes import Change
-from meshkit.clusters.steps import ELECTION_S, Step
+from meshkit.clusters.procedures import ELECTION_S, Step
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.runner import STEPS

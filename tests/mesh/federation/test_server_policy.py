@@ -6,7 +6,7 @@ import pytest
 
 from fakes.federation import described, officially
 from fakes.server_access import DNS, PORTS, SERVER, find_open_ports, read_policy
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.mesh.federation import drift, runner, server_policy
 from meshkit.mesh.federation.gitops import rendering
@@ -94,7 +94,7 @@ def test_policy_precedes_a_release_that_another_command_installs(world):
 def test_policy_is_deleted_when_the_user_turns_policies_off(world):
     runner.run(world.context())
     off = {"networkPolicies": {"enabled": False}}
-    datacenters = tuple(replace(dc, values=merge(dc.values, off)) for dc in world.federation.datacenters)
+    datacenters = tuple(replace(dc, values=merge_values(dc.values, off)) for dc in world.federation.datacenters)
     world.federation = replace(world.federation, datacenters=datacenters)
 
     runner.run(world.context())

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import mounted_secrets, runner, server_reload
 from meshkit.mesh.federation.steps import certificates
 

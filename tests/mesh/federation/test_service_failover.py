@@ -12,8 +12,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation_state import ServiceFailover
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Consul, Ref
 from meshkit.mesh.federation import service_failover
 from meshkit.mesh.federation.charts.official import resources
 from meshkit.mesh.federation.probe_targets import latency

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fakes.federation import FakeFederation
-from meshkit.base.pod import gateways
+from meshkit.base.pod import keeper_addresses
 from meshkit.mesh.consul.names import GATEWAY_SERVICE
 from meshkit.mesh.federation.install import releases
 
@@ -19,7 +19,7 @@ def test_commands_keep_the_advertised_address_while_it_is_listed() -> None:
         return releases.get_gateway_address(world.context(), world.federation.primary)
 
     assert choose("192.0.2.2", "192.0.2.3") == "192.0.2.2"
-    advertised = gateways.format_addresses({"aks": gateways.Address("192.0.2.2", 443)})
-    put("ConfigMap", gateways.CONFIG_MAP, data={gateways.KEY: advertised})
+    advertised = keeper_addresses.format_addresses({"aks": keeper_addresses.Address("192.0.2.2", 443)})
+    put("ConfigMap", keeper_addresses.CONFIG_MAP, data={keeper_addresses.KEY: advertised})
     assert choose("192.0.2.10", "192.0.2.2") == "192.0.2.2"
     assert choose("192.0.2.10", "192.0.2.3") == "192.0.2.10"

@@ -15,7 +15,7 @@ from fakes.federation import FakeFederation, described
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation import runner, shared_state, state_refresh
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 from meshkit.mesh.federation.steps import trust

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.log import StatusError
 from meshkit.mesh.keeper.pod.consul_data import ConsulData
 from meshkit.mesh.keeper.pod.settings import Settings
 from meshkit.mesh.keeper.pod.tasks import KeeperTask

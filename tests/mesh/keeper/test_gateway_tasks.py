@@ -10,9 +10,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from meshkit.base.pod.errors import ProgramError, StatusError
-from meshkit.base.pod.gateways import CONFIG_MAP, Address, get_addresses
-from meshkit.base.pod.kubernetes import ApiClient
+from meshkit.base.pod.keeper_addresses import CONFIG_MAP, Address, get_addresses
+from meshkit.base.pod.log import ProgramError, StatusError
+from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.mesh.consul.gateway import OPTIONS
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.mesh.keeper.pod.gateway import moves

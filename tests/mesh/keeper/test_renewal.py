@@ -11,8 +11,8 @@ import pytest
 
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.pod.errors import StatusError
-from meshkit.base.pod.kubernetes import ApiClient
+from meshkit.base.pod.log import StatusError
+from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.keeper.pod import main

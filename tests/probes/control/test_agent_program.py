@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.clusters.programs import libraries
+from meshkit.clusters.programs import pod_program
 from meshkit.probes.control.agent_program import AGENT
 
 IMPORT_ALL = """
@@ -61,7 +61,7 @@ def test_no_module_imports_excluded_part_of_dnspython(agent: Path) -> None:
     """Imports in functions count too, because dnspython has some."""
     imported = set()
     with zipfile.ZipFile(agent) as file:
-        excluded = set(libraries.read_files()) - set(file.namelist())
+        excluded = set(pod_program.read_library_files()) - set(file.namelist())
         for node in (node for name in file.namelist() for node in ast.walk(ast.parse(file.read(name)))):
             if isinstance(node, ast.Import):
                 imported |= {alias.name for alias in node.names}
@@ -96,7 +96,6 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
                 "meshkit/probes/",
                 "meshkit/base/protocols/",
                 "meshkit/base/pod/",
-                "meshkit/base/redaction/",
                 "meshkit/base/compatibility/",
             )
         )
@@ -112,6 +111,8 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
         "meshkit/base/model/thresholds.py",
         "meshkit/base/process/__init__.py",
         "meshkit/base/process/file_limit.py",
+        "meshkit/base/redaction.py",
+        "meshkit/base/secret_patterns.py",
     ]
 
 

@@ -10,7 +10,7 @@ import pytest
 from fakes import plans
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.steps import proxies

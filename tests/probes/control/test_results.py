@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules
 from meshkit.probes.evaluation.summary import Summary

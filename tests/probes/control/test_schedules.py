@@ -12,7 +12,7 @@ import pytest
 from fakes import plans
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.federation import runner

@@ -16,7 +16,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.events import ignore
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Ref, Reply
+from meshkit.clusters.backends.client_protocols import Ref, Reply
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import MAX_CALLS
 from meshkit.clusters.session import Session

@@ -8,7 +8,7 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.cli.probe.output import render
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import lock
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules, webhooks

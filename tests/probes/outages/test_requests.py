@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod.log import RequestError
 from meshkit.cli.probe.output import render
 from meshkit.probes.pod.outages.proxy_reader import MAX_RATE, ProxyReader
 from meshkit.probes.probe_report import ProbeReport

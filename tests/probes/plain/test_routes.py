@@ -12,8 +12,8 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.api import plain_probes
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.pod.server import create_json_page
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.pod.pod_server import create_json_page
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.probes.control import runs, sources
 from meshkit.probes.evaluation.summary import merge_summaries

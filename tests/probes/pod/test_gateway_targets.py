@@ -2,8 +2,8 @@
 
 import pytest
 
-from meshkit.base.pod import gateways
-from meshkit.base.pod.gateways import Address
+from meshkit.base.pod import keeper_addresses
+from meshkit.base.pod.keeper_addresses import Address
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.nodes.planning import create_template
@@ -24,8 +24,11 @@ def create_users_probe(name, target):
 
 
 def publish(kubernetes, port):
-    text = gateways.format_addresses({"eks": Address("127.0.0.1", port)})
-    kubernetes.set(gateways.CONFIG_MAP, {"metadata": {"name": gateways.CONFIG_MAP}, "data": {gateways.KEY: text}})
+    text = keeper_addresses.format_addresses({"eks": Address("127.0.0.1", port)})
+    kubernetes.set(
+        keeper_addresses.CONFIG_MAP,
+        {"metadata": {"name": keeper_addresses.CONFIG_MAP}, "data": {keeper_addresses.KEY: text}},
+    )
 
 
 @pytest.mark.parametrize(
@@ -65,7 +68,7 @@ def test_agent_never_uses_the_old_address_after_a_start(tmp_path, kubernetes, co
     for _ in range(2):
         with agent.running():
             assert until(lambda: list_reasons(agent), "results") == {"ok"}
-        kubernetes.maps.pop(gateways.CONFIG_MAP, None)
+        kubernetes.maps.pop(keeper_addresses.CONFIG_MAP, None)
 
 
 def test_job_uses_the_current_address(tmp_path, kubernetes, consul, target):

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.base.pod import client
+from meshkit.base.pod import pod_http
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.pod import config
@@ -72,7 +72,7 @@ def test_other_agents_get_no_expectations(agent: Agent, kubernetes: FakeKubernet
     kubernetes.schedule([probe("slow", target, layer="tcp") | {"expect": ["p50<0us"]}])
     with agent.running():
         until(lambda: read_unmet(agent), "the expectation is unmet")
-        page = json.loads(client.request(f"http://127.0.0.1:{port}/recent", timeout_s=DEADLINE_S).body)
+        page = json.loads(pod_http.request(f"http://127.0.0.1:{port}/recent", timeout_s=DEADLINE_S).body)
     assert list(page) == ["source", "now", "unhealthy", "columns", "rows"]
 
 

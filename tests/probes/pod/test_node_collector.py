@@ -12,7 +12,7 @@ import pytest
 from bench.simulated_nodes import Network, break_node, create_nodes
 
 from linux_only import require_linux
-from meshkit.base.pod import client, prometheus
+from meshkit.base.pod import pod_http, prometheus
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.mechanisms import dns
 from meshkit.probes.nodes import diagnosis, planning
@@ -109,15 +109,15 @@ def test_agent_without_reports_becomes_silent(cluster):
     [(b'{"id": "uid-9", "summaries": []}', 403), (b'{"id": "uid-1", "summaries": [1]}', 400), (b"[", 400)],
 )
 def test_invalid_report_is_refused(cluster, url, logged_bugs, body, status):
-    assert client.request(url, "POST", body=body).status == status
+    assert pod_http.request(url, "POST", body=body).status == status
     if status == 400:
         assert isinstance(logged_bugs.pop(), TypeError | ValueError)
     assert cluster.list_untested() == ["starting"] * 3
 
 
 def test_port_for_reports_serves_nothing_and_limits_requests(url):
-    assert client.request(f"{url}results").status == 404
-    assert client.request(url, "POST", headers={"Content-Length": str(MAX_BODY_BYTES + 1)}).status == 413
+    assert pod_http.request(f"{url}results").status == 404
+    assert pod_http.request(url, "POST", headers={"Content-Length": str(MAX_BODY_BYTES + 1)}).status == 413
 
 
 def test_agent_cannot_report_for_another_node(cluster):
@@ -131,9 +131,11 @@ def test_temporary_agent_runs_one_request_from_loopback(cluster):
     server = node_agent.create_control(NodeProber(), port=0)
     assert server.server_address[0] == "127.0.0.1"
     with serve(server) as address:
-        assert client.request(address, "POST", body=json.dumps({"probes": probes, "for_s": 0.5}).encode()).status == 200
-        wait_until(lambda: client.request(f"{address}results").parse_object("agent")["done"], 60, "the end")
-        summaries = client.request(f"{address}results").parse_object("agent")["summaries"]
+        assert (
+            pod_http.request(address, "POST", body=json.dumps({"probes": probes, "for_s": 0.5}).encode()).status == 200
+        )
+        wait_until(lambda: pod_http.request(f"{address}results").parse_object("agent")["done"], 60, "the end")
+        summaries = pod_http.request(f"{address}results").parse_object("agent")["summaries"]
     assert [list(summary["reasons"]) for summary in summaries] == [["ok"], ["refused"]]
 
 

@@ -7,8 +7,8 @@ from uuid import uuid4
 
 import pytest
 
-from meshkit.base.pod.errors import QueryError
-from meshkit.base.pod.server import Server, create_json_page, create_text_page
+from meshkit.base.pod.log import QueryError
+from meshkit.base.pod.pod_server import Server, create_json_page, create_text_page
 from meshkit.probes.pod import proxy_statuses
 
 

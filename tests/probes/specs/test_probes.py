@@ -19,7 +19,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.base.config.names import LEGAL_NAME
+from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import UsageError
 from meshkit.probes import mechanisms
 from meshkit.probes.evaluation import expect

@@ -5,7 +5,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from fakes.exports import SITE, FakeExports
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, STANDARD_ZONE
 from meshkit.services.expose.planning import objects
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS, ControllerSettings
 

@@ -9,8 +9,8 @@ import pytest
 
 from fakes.exports import HTTP, SITE, STATE
 from meshkit.base.files.formats import ANNOTATION, NewerVersionError
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import images
 from meshkit.services.exports import workloads
 from meshkit.services.exports.pod import admission, documents, import_objects, importer, listeners, merge
@@ -33,7 +33,7 @@ def test_program_needs_only_its_archive(tmp_path):
     archive = tmp_path / "controller.zip"
     archive.write_bytes(workloads.PROGRAM.archive)
     code = f"import sys; sys.path.insert(0, {str(archive)!r}); import {workloads.PROGRAM.module}"
-    code += "; from meshkit.base.redaction.messages import shorten; shorten('token: a', 9)"  # it imports on first use
+    code += "; from meshkit.base.redaction import shorten; shorten('token: a', 9)"  # it imports on first use
     assert subprocess.run([sys.executable, "-IS", "-c", code], capture_output=True, check=False).stderr == b""
 
 

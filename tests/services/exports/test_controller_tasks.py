@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from fakes.exports import STATE, FakeApi
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.log import ProgramError
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.exports.pod import documents, exchange, main
 from meshkit.services.exports.pod.inventory import WATCHES

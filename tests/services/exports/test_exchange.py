@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.server import create_json_page, create_server
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_server import create_json_page, create_server
 from meshkit.services.exports.pod import exchange
 from meshkit.services.exports.pod.documents import CLUSTER_SET_IP, Entry, Port
 

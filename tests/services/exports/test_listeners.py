@@ -8,8 +8,7 @@ from random import Random
 import pytest
 
 from fakes.exports import SITE, STATE
-from meshkit.base.model.exposure import ExposedPort
-from meshkit.base.model.shared_exposure import SharedExposure
+from meshkit.base.model.exposure import ExposedPort, SharedExposure
 from meshkit.services.exports.pod import documents, listeners, port_pool
 from meshkit.services.exports.pod.documents import Listeners
 from meshkit.services.expose.planning import caller_rules, objects

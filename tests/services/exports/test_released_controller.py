@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import released
 from fakes.exports import STATE
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.exports.pod import documents, exchange
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY

@@ -4,7 +4,7 @@ from itertools import permutations, product
 
 import pytest
 
-from meshkit.base.model.shared_exposure import STANDARD_ZONE
+from meshkit.base.model.exposure import STANDARD_ZONE
 from meshkit.mesh.federation.dns.zone import CONSUL, EDITORS, EXPORT_ZONES, has_zone
 
 ADDRESSES = {CONSUL: "10.0.0.1", EXPORT_ZONES[STANDARD_ZONE]: "10.0.0.2"}

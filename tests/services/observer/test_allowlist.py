@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshkit.base.model.observer import Request
+from meshkit.base.model.observer_protocol import Request
 from meshkit.diagnosis.trace.mesh.settings import KINDS
 from meshkit.mesh.consul import envoy, gateway_refusals
 from meshkit.mesh.consul.values import FIRST_UPSTREAM_PORT

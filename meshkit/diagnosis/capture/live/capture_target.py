@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.images import get_python_image
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.mesh.federation import advertised_address

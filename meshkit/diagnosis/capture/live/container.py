@@ -11,9 +11,9 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import kubectl
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.programs import containers, specs
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.programs import ephemeral_containers, pod_specs
+from meshkit.clusters.programs.pod_program import Program
 from meshkit.diagnosis.capture.live import refusal
 from meshkit.diagnosis.capture.live.capture_target import CaptureTarget
 from meshkit.mesh.federation.context import Context
@@ -48,7 +48,7 @@ def ensure_container(context: Context, place: CaptureTarget, pod: str) -> str:
     dc = place.datacenter
     ref = Ref("Pod", pod, dc.namespace)
     try:
-        name = containers.add_ephemeral(kube, ref, partial(_create_container, image=place.image), prefix=NAME)
+        name = ephemeral_containers.add_ephemeral(kube, ref, partial(_create_container, image=place.image), prefix=NAME)
     except MeshkitError as error:  # admission policies choose their own HTTP status
         refusal.raise_if_refused(error, dc)
         raise
@@ -58,22 +58,22 @@ def ensure_container(context: Context, place: CaptureTarget, pod: str) -> str:
 
 
 def _create_container(pod: Manifest, image: str) -> Manifest:
-    earlier = len(containers.list_ephemeral(pod, NAME))
-    return specs.create_container(
+    earlier = len(ephemeral_containers.list_ephemeral(pod, NAME))
+    return pod_specs.create_container(
         f"{NAME}-{earlier + 1}" if earlier else NAME,
         image=image,
         command=["/bin/sh", "-c", WAIT_SCRIPT],
-        user=specs.ROOT,
+        user=pod_specs.ROOT,
         imagePullPolicy="IfNotPresent",
     )
 
 
 def _describe_pending(kube: Kube, ref: Ref, name: str, hint: str) -> str:
-    pod = containers.read_pod(kube, ref)
-    state = containers.get_state(pod, name)
+    pod = ephemeral_containers.read_pod(kube, ref)
+    state = ephemeral_containers.get_state(pod, name)
     if "running" in state:
         return ""
-    problem = containers.find_start_problem(kube, pod, name, hint=hint, rules=CONSUL_PODS)
+    problem = ephemeral_containers.find_start_problem(kube, pod, name, hint=hint, rules=CONSUL_PODS)
     if problem and (problem.limit_s == pod_problems.FINAL_S or "terminated" in state):
         raise MeshkitError(problem.text, hint=problem.hint, scope=kube.context)
     return problem.text if problem else f"container {name} of pod {ref.name} not started yet"

@@ -14,7 +14,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Started
 from meshkit.base.process.threads import Pool
-from meshkit.clusters.backends.base.kube import Execution, Kube
+from meshkit.clusters.backends.client_protocols import Execution, Kube
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.capture.live.capture_target import CaptureTarget

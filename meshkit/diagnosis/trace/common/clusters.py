@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.nodes import LostNode, describe_lost
+from meshkit.base.model.federation_state import LostNode, describe_lost_nodes
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Cause, Rank
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
@@ -37,7 +37,7 @@ class UnreachableCluster:
 def _detect_lost_nodes(lost: LostNodes) -> Problems:
     partly: Severity = "suspected" if lost.can_explain else "warning"
     yield Problem(
-        f"{lost.datacenter}: {describe_lost(lost.nodes)}",
+        f"{lost.datacenter}: {describe_lost_nodes(lost.nodes)}",
         lost.datacenter,
         lost.hop,
         names={"node": lost.nodes[0].name},

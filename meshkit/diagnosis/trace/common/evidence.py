@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.model.nodes import LostNode
+from meshkit.base.model.federation_state import LostNode
 
 # The lowest HTTP status of client errors and of server errors.
 CLIENT_ERROR = 400

@@ -9,7 +9,7 @@ from contextlib import suppress
 from urllib.parse import unquote
 
 from meshkit.base.errors import UsageError
-from meshkit.base.redaction.messages import remember
+from meshkit.base.redaction import remember
 
 Headers = tuple[tuple[str, str], ...]
 

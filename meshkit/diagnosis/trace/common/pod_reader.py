@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_condition, get_value, is_ready
-from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.clusters.lost_pods import get_lost_node
-from meshkit.clusters.pods import find_unready_containers
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.clusters.node_states import get_lost_node
+from meshkit.clusters.pod_problems import find_unready_containers
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.mesh.consul import envoy
 

@@ -11,7 +11,7 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.diagnosis.trace.engine.families import FAMILIES, find_family
 from meshkit.diagnosis.trace.engine.hops import DESCRIPTIONS
 
@@ -91,7 +91,7 @@ class Conclusion:
     def add_to(self, finding: Finding) -> Finding:
         """Return the finding with this evidence and this fix."""
         text = f"{finding.text}; {self.text}" if self.text else finding.text
-        return replace(finding, text=text, fix=hints.complete(self.fix) if self.fix else finding.fix)
+        return replace(finding, text=text, fix=invocation.complete_hint(self.fix) if self.fix else finding.fix)
 
 
 Relation = Callable[[E, Finding, Finding], bool]

@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Generic, NamedTuple
 
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Problem, Severity
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.diagnosis.trace.engine.cause import Cause, E, Finding, Rank, fill_placeholders
 from meshkit.diagnosis.trace.engine.result import HopResult
 
@@ -48,7 +48,7 @@ class PathKind(Generic[E]):
                 datacenter=location.datacenter,
                 fact=cause.fact,
                 text=problem.text,
-                fix=hints.complete(fix),
+                fix=invocation.complete_hint(fix),
                 severity=problem.severity or cause.severity,
                 subject=problem.subject,
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from meshkit.base.kubernetes import get_name, is_selected
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.services.expose.pod.proxy_names import POD_LABELS
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.problems import Hop
-from meshkit.base.protocols.catalog import TITLES
+from meshkit.base.protocols.protocol_catalog import TITLES
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
 from meshkit.diagnosis.trace.engine.result import HopResult, HopVerdict

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from meshkit.base.model.exposure import Place
-from meshkit.base.model.shared_exposure import OWN_ZONE, STANDARD_ZONE
+from meshkit.base.model.exposure import OWN_ZONE, STANDARD_ZONE, Place
 from meshkit.diagnosis.trace.common.dns_labels import LABEL
 
 ZONES = "|".join(map(re.escape, (STANDARD_ZONE, OWN_ZONE)))

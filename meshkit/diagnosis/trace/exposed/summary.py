@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.exposure import is_controller
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST
-from meshkit.base.model.shared_exposure import is_controller
-from meshkit.base.process import hints
+from meshkit.base.process import invocation
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common.evidence import describe_errors
 from meshkit.diagnosis.trace.engine.cause import Finding
@@ -123,7 +123,7 @@ def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
         datacenter=path.caller.datacenter,
         fact=fact,
         text=text,
-        fix=hints.complete(fix),
+        fix=invocation.complete_hint(fix),
         severity="warning",
         paths=(str(path),),
     )

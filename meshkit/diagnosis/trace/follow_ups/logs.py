@@ -7,8 +7,8 @@ from collections.abc import Collection, Sequence
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_containers, get_name
-from meshkit.base.redaction.messages import redact, shorten
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.base.redaction import redact, shorten
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.diagnosis.trace.common.log_lines import HIDDEN, PROBLEM
 from meshkit.diagnosis.trace.common.pod_history import Restart
 from meshkit.diagnosis.trace.engine.cause import Conclusion

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Severity
-from meshkit.base.protocols.catalog import TITLES
+from meshkit.base.protocols.protocol_catalog import TITLES
 from meshkit.diagnosis.trace.common.evidence import describe_errors
 from meshkit.diagnosis.trace.common.path_restarts import describe_restarts
 from meshkit.diagnosis.trace.engine.cause import Finding

@@ -12,8 +12,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.federation_state import FullVolume
-from meshkit.base.model.nodes import LostNode
+from meshkit.base.model.federation_state import FullVolume, LostNode
 from meshkit.diagnosis.trace.common.consul_values import Chain, HealthCheck, Instance, Rule
 from meshkit.diagnosis.trace.common.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.engine.hops import ServicePath

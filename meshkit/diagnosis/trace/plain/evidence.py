@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
-from meshkit.base.protocols.catalog import RISKS
+from meshkit.base.protocols.protocol_catalog import RISKS
 from meshkit.base.protocols.urls import OVER_UDP, SCHEMES
 from meshkit.diagnosis.trace.engine.result import Tested
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Inside, Variation

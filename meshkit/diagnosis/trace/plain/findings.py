@@ -6,9 +6,8 @@ import shlex
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, kubectl
-from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.base.model.exposure import PROXY_LABELS, SHARED_NAMESPACE
 from meshkit.base.model.problems import Hop, Problem
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.protocols.headers import Fields
+from meshkit.base.protocols.header_fields import Fields
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.plain.arguments import Target, TraceOptions, Via

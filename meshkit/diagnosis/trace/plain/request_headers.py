@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from meshkit.base.errors import UsageError
-from meshkit.base.protocols.headers import Fields, find_value
+from meshkit.base.protocols.header_fields import Fields, find_value
 from meshkit.base.protocols.urls import OVER_HTTP, SCHEMES
-from meshkit.base.redaction.known_secrets import MIN_LENGTH, KnownSecrets
-from meshkit.base.redaction.messages import format_mark
+from meshkit.base.redaction import MIN_SECRET_LENGTH, KnownSecrets, format_mark
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.pod.private_headers import keep_public
 
@@ -61,7 +60,7 @@ def hide_values(text: str, headers: Fields) -> str:
     mark = format_mark("header")
     values = set(_list_values(headers))
     text = KnownSecrets({each: each for each in values}).replace(text, lambda _: mark) if values else text
-    short = "|".join(re.escape(each) for each in sorted(values, reverse=True) if 0 < len(each) < MIN_LENGTH)
+    short = "|".join(re.escape(each) for each in sorted(values, reverse=True) if 0 < len(each) < MIN_SECRET_LENGTH)
     return re.sub(rf"(?<![\w.])({short})(?!\.?\w)", mark, text) if short else text
 
 

@@ -18,7 +18,7 @@ from typing import Any, BinaryIO, Self
 
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from meshkit.base.config.names import LEGAL_NAME
+from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import spool
 from meshkit.base.files.formats import UPGRADE_HINT, NewerVersionError

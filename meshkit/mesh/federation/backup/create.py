@@ -12,15 +12,15 @@ from datetime import timedelta
 from functools import cache, partial
 from pathlib import Path
 
-from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import spool
+from meshkit.base.files.inputs import read_passphrase
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul import images
 from meshkit.mesh.consul.names import SERVERS
 from meshkit.mesh.federation import future_certificates

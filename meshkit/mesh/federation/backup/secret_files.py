@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import UsageError
-from meshkit.base.files.inputs import MIB, read_limited
+from meshkit.base.files.inputs import MIB, read_limited, read_passphrase
 from meshkit.mesh.federation.backup.archive import PASSPHRASE, SUFFIX, Backup
 from meshkit.mesh.federation.backup.encryption import MAGIC, check_size
 

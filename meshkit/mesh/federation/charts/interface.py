@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import acl
 from meshkit.mesh.federation.charts import parts
 from meshkit.mesh.federation.components import Workload

@@ -14,12 +14,10 @@ from typing import Protocol
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
-from meshkit.base.model.changes import Change, InstalledVersion, UpgradeTarget
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion, InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest, Permission, Ref
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.config_entries import Entry
 from meshkit.mesh.consul.values import Values

@@ -7,8 +7,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.mesh.consul import config_entries, intention_owners
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, Intention
 from meshkit.mesh.consul.names import SERVER_SELECTOR, SERVICE_NAME

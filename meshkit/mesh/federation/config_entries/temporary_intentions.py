@@ -14,8 +14,7 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.mesh.consul import config_entries, intention_owners
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.mesh.consul.intention_owners import Owner

@@ -9,9 +9,8 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms import platform_detection
-from meshkit.base.platforms.catalog import get_catalog
-from meshkit.base.platforms.platform_detection import ClusterAttributes
+from meshkit.base.platforms import platform_catalog
+from meshkit.base.platforms.platform_catalog import ClusterAttributes, get_catalog
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.mesh.consul.placement import get_placement
 from meshkit.mesh.federation.cluster_features import read_features
@@ -44,8 +43,8 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
     except MeshkitError as error:
         on_error(datacenter.name, error)
         return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
-    platform = platform_detection.detect_platform(signs)
-    balancer = platform_detection.detect_load_balancer(platform, features)
+    platform = platform_catalog.detect_platform(signs)
+    balancer = platform_catalog.detect_load_balancer(platform, features)
     datacenter = _choose_numbers(context, datacenter, read_capacity(nodes, features))
     if datacenter.load_balancer and needed in ("", *features):
         return datacenter

@@ -9,8 +9,8 @@ from typing import Any
 from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, Federation
-from meshkit.clusters import clients, contexts
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters import clients, context_names
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import discover, lookup, merge, restrictions
 from meshkit.mesh.federation.mesh_yaml import build
@@ -96,7 +96,7 @@ def _choose_name(name: str, clusters: Sequence[str], namespace: str) -> str:
         return name or (found.federation.name if found else DEFAULT_FEDERATION)
     if name:
         return name
-    named = [contexts.find_context(cluster.split("=", 1)[-1]) for cluster in clusters]
+    named = [context_names.find_context(cluster.split("=", 1)[-1]) for cluster in clusters]
     return lookup.find_common(named, namespace) or DEFAULT_FEDERATION
 
 
@@ -110,7 +110,7 @@ def from_arguments(caller: Caller, clusters: Sequence[str], name: str, options: 
     matched = dict[str, str]()
 
     def find_context(word: str) -> str:
-        return matched.setdefault(word, contexts.find_context(word, listed))
+        return matched.setdefault(word, context_names.find_context(word, listed))
 
     existing = (name,) if identity else ()
     found = build.from_arguments(

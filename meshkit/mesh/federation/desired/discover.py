@@ -15,7 +15,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.concurrent_calls import NoResponseError, call_all
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.markers import Marker, read_marker

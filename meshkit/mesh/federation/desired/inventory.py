@@ -9,13 +9,13 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, LIGHT_CHART, Datacenter, Federation
 from meshkit.base.model.federation_state import Candidate
-from meshkit.clusters import cluster_tags, selection
-from meshkit.clusters.backends.base.clock import Clock
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters import cluster_selection
+from meshkit.clusters.backends.client_protocols import Kube
+from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import markers
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -47,7 +47,7 @@ class Inventory:
 
     def _look(self, bare: Candidate) -> Candidate:
         kube = self.open(bare.context)
-        return self._evaluate(kube, cluster_tags.read_cluster(kube, bare))
+        return self._evaluate(kube, cluster_selection.read_cluster(kube, bare))
 
     def _evaluate(self, kube: Kube, found: Candidate) -> Candidate:
         datacenter = Datacenter(
@@ -90,7 +90,9 @@ def find_duplicates(found: Sequence[Candidate], known: Collection[str] = ()) -> 
 
     Prefer contexts in ``known``, then contexts that can join.
     """
-    return selection.find_duplicates(sorted(found, key=lambda each: (each.context not in known, bool(each.reason))))
+    return cluster_selection.find_duplicates(
+        sorted(found, key=lambda each: (each.context not in known, bool(each.reason)))
+    )
 
 
 def exclude_duplicates(found: Sequence[Candidate]) -> tuple[Candidate, ...]:

@@ -8,16 +8,16 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from meshkit.base import denials
-from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, Datacenter, Federation
 from meshkit.base.process import invocation
 from meshkit.clusters import clients
-from meshkit.clusters.backends.base.kube import Kube
-from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.backends.client_protocols import Kube
+from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.contexts import find_context
+from meshkit.clusters.context_names import find_context
 from meshkit.mesh.federation import state_refresh
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context

@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from meshkit.base.config import helm_values
+from meshkit.base import kubernetes
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms.catalog import list_features_with_values
+from meshkit.base.platforms.platform_catalog import list_features_with_values
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.charts.official import chart_versions, gateway_crds
@@ -131,8 +131,8 @@ def _keep_export_namespaces(dc: Datacenter, like: Datacenter) -> Datacenter:
 def _keep_chosen_values(values: Mapping[str, Any], before: Datacenter) -> Mapping[str, Any]:
     """Return the user's values with those that meshkit has added for the cluster, so that they are no change."""
     for feature in list_features_with_values(before.platform):
-        if helm_values.merge(before.values, feature.values) == before.values:
-            values = helm_values.merge(feature.values, values)
+        if kubernetes.merge_values(before.values, feature.values) == before.values:
+            values = kubernetes.merge_values(feature.values, values)
     return gateway_crds.keep_choice(values, before.values)
 
 

@@ -9,7 +9,7 @@ from meshkit.base import denials
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import public_state, shared_state
 from meshkit.mesh.federation.public_state import PublicCopy

@@ -10,8 +10,8 @@ from typing import Any, Literal
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.kubernetes import MANAGED
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import DnsSetting, get_catalog
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.platforms.platform_catalog import DnsSetting, get_catalog
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.mesh.federation.dns import corefile, node_cache
 from meshkit.mesh.federation.dns.zone import CONSUL, EDITORS, Zone, find_stub_address, use_udp

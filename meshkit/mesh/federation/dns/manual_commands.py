@@ -7,7 +7,7 @@ import json
 import shlex
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.platform_detection import parse_context
+from meshkit.base.platforms.platform_catalog import parse_context
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration
 from meshkit.mesh.federation.dns.configuration import PLACEHOLDER, Configuration

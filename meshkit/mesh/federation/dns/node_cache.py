@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation.dns import corefile
 from meshkit.mesh.federation.dns.zone import Zone, create_server_block
 

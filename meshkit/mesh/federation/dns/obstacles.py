@@ -12,7 +12,7 @@ from contextlib import suppress
 from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration, node_cache
 from meshkit.mesh.federation.dns.configuration import NAMESPACE, Configuration

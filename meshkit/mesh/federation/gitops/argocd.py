@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.yaml.text import dump_yaml
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.kubernetes import merge_values
+from meshkit.base.yaml.yaml_writer import dump_yaml
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter, RenderedRelease, Repository
 
 NAMESPACE = "argocd"
@@ -49,7 +49,7 @@ def create_applications(rendering: RenderedDatacenter, repository: Repository) -
 
 def create_source(release: RenderedRelease, repository: Repository) -> dict[str, Any]:
     """Return the source of a release's Application."""
-    values = merge(release.argocd_values, release.values)
+    values = merge_values(release.argocd_values, release.values)
     # In ``valuesObject``, a patch of the Application would drop each null, which removes a default (argo-cd#16312).
     source = release.source
     helm = {"releaseName": release.name, "values": dump_yaml(values)}

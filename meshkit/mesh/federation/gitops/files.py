@@ -12,8 +12,8 @@ from typing import Literal
 
 from meshkit.base.errors import PULL_CHART, MeshkitError, UsageError
 from meshkit.base.files.private_folder import PrivateFolder
-from meshkit.base.yaml.text import dump_yaml
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.yaml.yaml_writer import dump_yaml
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.gitops import argocd, flux, terraform
 from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter, Repository
 from meshkit.mesh.pki.material import REDACTED

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.gitops.rendering import ChartSource, RenderedDatacenter, RenderedRelease, Repository
 
 NAMESPACE = "flux-system"

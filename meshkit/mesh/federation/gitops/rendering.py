@@ -14,7 +14,7 @@ from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import config_entries, internal_gateway
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY
 from meshkit.mesh.consul.names import CONSUL_RELEASE

@@ -8,7 +8,7 @@ from functools import partial
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.deploy import helm_releases

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.mesh.consul.names import CONSUL_RELEASE

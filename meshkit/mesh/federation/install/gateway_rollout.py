@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.names import GATEWAY
 from meshkit.mesh.federation.context import Context
 

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.components import GATEWAYS, PROBES, SERVERS, Workload
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.context import Context

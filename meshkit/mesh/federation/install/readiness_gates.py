@@ -12,7 +12,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import MANAGED
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation.context import Context
 
 CONTROLLER = "aws-controller"

@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import find_difference, kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE

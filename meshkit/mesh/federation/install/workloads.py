@@ -7,8 +7,8 @@ from functools import partial
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import pods
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters import pod_problems
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -84,8 +84,8 @@ def watch_consul(context: Context, *datacenters: Datacenter) -> Context:
 def _get_unready_reason(context: Context, datacenter: Datacenter, workload: Workload) -> str:
     kube = context.kube[datacenter.name]
     found = kube.get(Ref(workload.kind, workload.name, datacenter.namespace))
-    reason = pods.get_unready_reason(found, workload.title)
+    reason = pod_problems.get_unready_reason(found, workload.title)
     if reason and found and workload.optional:
-        ready = pods.count_ready_pods(kube, datacenter.namespace, workload.selector, workload.optional)
-        return pods.get_unready_reason(found, workload.title, ready)
+        ready = pod_problems.count_ready_pods(kube, datacenter.namespace, workload.selector, workload.optional)
+        return pod_problems.get_unready_reason(found, workload.title, ready)
     return reason

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.config import file, proxy_settings
-from meshkit.base.config.names import RULE, datacenter_name, is_valid
-from meshkit.base.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
+from meshkit.base.config import config_files, proxy_settings
+from meshkit.base.config.config_files import MAX_PROBLEMS, Problem, Where, create_usage_error
+from meshkit.base.config.datacenter_names import RULE, datacenter_name, is_valid
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, Datacenter, Federation
 from meshkit.mesh.consul import metrics
@@ -121,16 +121,16 @@ def load_file(
     A federation in ``known`` already exists and may have only one datacenter. ``note`` receives a line for each
     ambiguous Helm value. ``hint`` is for problems without their own hint.
     """
-    name, read = file.read(path, hint, _is_for_helm)
-    if file.is_app_yaml(read.data):
+    name, read = config_files.read(path, hint, _is_for_helm)
+    if config_files.is_app_yaml(read.data):
         hint = "pass it to meshkit deploy, or pass its path to meshkit render"
         raise UsageError(f"{name} is an app.yaml, but a mesh.yaml is expected", hint=hint)
     found, faults = _validate(read.data, Path(path).parent, read.problems, known)
     if found is None:
-        raise file.create_error(name, read, faults, hint)
+        raise config_files.create_error(name, read, faults, hint)
     once = {each.line: each for each in reversed(read.notes)}  # aliases repeat a line
     for line in sorted(once)[:MAX_PROBLEMS]:
-        note(file.format_problem(name, read, once[line]))
+        note(config_files.format_problem(name, read, once[line]))
     return found
 
 

@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.config.problem import Problem
+from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import PULL_CHART
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART
 from meshkit.deploy.chart_files import UnusableError

@@ -9,7 +9,7 @@ from typing import Annotated
 from pydantic import AfterValidator, BeforeValidator, Field
 
 from meshkit.base.config.schema_base import convert_null, create_validation_error
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 
 MAX_HOSTNAME_LENGTH = 253
 _HOSTNAME = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))+\.?")

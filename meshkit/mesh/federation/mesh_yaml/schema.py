@@ -10,7 +10,7 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError
 
-from meshkit.base.config.problem import Problem, Where
+from meshkit.base.config.config_files import Problem, Where
 from meshkit.base.config.schema_base import Name, Port, SchemaModel, convert_null, create_validation_error, problems
 from meshkit.base.config.wording import format_value
 from meshkit.base.model.exposure import ExposeRequest, Jwt

@@ -10,10 +10,10 @@ from typing import Any
 import yaml
 
 from meshkit.base.config import proxy_settings
-from meshkit.base.config.duration import format_duration
+from meshkit.base.config.units import format_duration
 from meshkit.base.model.exposure import Exposure, Jwt
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.yaml.text import dump_yaml
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml.build import SETTINGS, from_arguments
 

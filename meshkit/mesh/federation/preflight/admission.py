@@ -17,8 +17,8 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import refused_pods
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters import pod_problems
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
@@ -116,7 +116,7 @@ def _test_datacenter(context: Context, dc: Datacenter, addresses: Mapping[str, s
     )
     refusals = [*workload_refusals, *claim_refusals, *service_refusals]
     # Ending pods still count toward quotas, so only the rollout can show whether the room is enough.
-    if quotas and not refusals and not any(map(refused_pods.is_ending, pods)):
+    if quotas and not refusals and not any(map(pod_problems.is_ending, pods)):
         refusals = test.find_lack_of_room(workloads, quotas)
     # A policy usually refuses all workloads for the same reason.
     first = {refusal.answer: refusal for refusal in reversed(refusals)}
@@ -178,7 +178,7 @@ class _DryRun:
         if not claims:
             return []
         answer = self._send(claims[0])
-        if refused_pods.find_hint(answer, self.dc):
+        if pod_problems.find_admission_hint(answer, self.dc):
             return [self._create_refusal(str(admission_objects.get_ref(claims[0])), answer)]
         if not quotas or len(claims) == 1:
             return []
@@ -194,7 +194,7 @@ class _DryRun:
         if self.context.kube[self.dc.name].get(ref):
             return []
         answer = self._send(service)
-        return [self._create_refusal(str(ref), answer)] if refused_pods.find_hint(answer, self.dc) else []
+        return [self._create_refusal(str(ref), answer)] if pod_problems.find_admission_hint(answer, self.dc) else []
 
     def find_lack_of_room(self, workloads: Sequence[Workload], quotas: Sequence[Manifest]) -> list[_Refusal]:
         """Return a refusal if the quotas have no room for all new pods, and for the extra pod of each rollout."""
@@ -221,7 +221,7 @@ class _DryRun:
     def _evaluate_workload(self, workload: Workload, answer: str) -> _Refusal | None:
         if EXCEEDED in answer and (workload.existing or workload.ref.kind == "Job"):  # the quota may already count it
             return None
-        if " is invalid: " in answer or refused_pods.find_hint(answer, self.dc):
+        if " is invalid: " in answer or pod_problems.find_admission_hint(answer, self.dc):
             return self._create_refusal(str(workload.ref), answer)
         return None
 
@@ -230,7 +230,7 @@ class _DryRun:
         if EXCEEDED in answer or is_about_substitute:
             return None
         # A LimitRange's default limit can be below a request, which makes the pod invalid.
-        if ".resources." not in answer and not refused_pods.find_hint(answer, self.dc):
+        if ".resources." not in answer and not pod_problems.find_admission_hint(answer, self.dc):
             return None
         refusal = self._create_refusal(f"the pods of {workload.ref}", answer)
         if " denied " not in answer:
@@ -239,7 +239,10 @@ class _DryRun:
         return _Refusal(refusal.what, refusal.answer, hint)
 
     def _create_refusal(self, what: str, answer: str) -> _Refusal:
-        hint = refused_pods.find_hint(answer, self.dc) or f"correct the Helm values under datacenters.{self.dc.name}"
+        hint = (
+            pod_problems.find_admission_hint(answer, self.dc)
+            or f"correct the Helm values under datacenters.{self.dc.name}"
+        )
         return _Refusal(what, _PREFIX.sub("", answer, count=1), hint)
 
     def _send(self, manifest: Manifest) -> str:

@@ -8,10 +8,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.programs import specs
+from meshkit.base.kubernetes import get_value, merge_values
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.programs import pod_specs
 from meshkit.mesh.consul.names import GATEWAY
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.preflight.capacity import parse_quantity
@@ -81,7 +80,7 @@ class Workload:
         """Return whether the pods get other annotations or containers. API servers reformat the other fields."""
         if self.existing is None:
             return False
-        unscaled = merge(self.manifest, {"spec": {"replicas": self.existing["spec"].get("replicas")}})
+        unscaled = merge_values(self.manifest, {"spec": {"replicas": self.existing["spec"].get("replicas")}})
         changed = releases.find_changed_field(unscaled, self.existing)
         return bool(changed) or _has_other_resources(self.manifest, self.existing)
 
@@ -102,7 +101,7 @@ def select_workloads(rendered: Iterable[Manifest], release: str, namespace: str)
     for manifest in rendered:
         events = (manifest["metadata"].get("annotations") or {}).get(releases.HOOK, "install")
         if manifest["kind"] in OWNERS and ("install" in events or "upgrade" in events):
-            selected.append(merge(manifest, {"metadata": added}))
+            selected.append(merge_values(manifest, {"metadata": added}))
     return selected
 
 
@@ -125,7 +124,7 @@ def create_pod(workload: Workload, accounts: Collection[str]) -> Manifest:
         "controller": True,
     }
     metadata = (template.get("metadata") or {}) | {"ownerReferences": [owner]}
-    return specs.create_pod(f"{ref.name}-dry-run", {"metadata": metadata, "spec": spec}, namespace=ref.namespace)
+    return pod_specs.create_pod(f"{ref.name}-dry-run", {"metadata": metadata, "spec": spec}, namespace=ref.namespace)
 
 
 def create_combined_pods(workloads: Sequence[Workload], accounts: Collection[str]) -> list[Manifest]:
@@ -144,7 +143,7 @@ def create_combined_pods(workloads: Sequence[Workload], accounts: Collection[str
             each | {"name": f"{each['name']}-{number}", "ports": [], "volumeMounts": []}
             for number, each in enumerate(further)
         ]
-        pods.append(merge(pod, {"spec": {"containers": [*pod["spec"]["containers"], *renamed]}}))
+        pods.append(merge_values(pod, {"spec": {"containers": [*pod["spec"]["containers"], *renamed]}}))
     return pods
 
 
@@ -164,7 +163,7 @@ def create_claims(workload: Workload, existing: Collection[str]) -> list[Manifes
 def combine_claims(claims: Sequence[Manifest]) -> Manifest:
     """Return one claim for the storage of all these claims, because dry runs don't add up in a quota."""
     total = sum(parse_quantity(get_value(claim, "spec.resources.requests.storage")) for claim in claims)
-    return merge(claims[0], {"spec": {"resources": {"requests": {"storage": f"{math.ceil(total / MIB)}Mi"}}}})
+    return merge_values(claims[0], {"spec": {"resources": {"requests": {"storage": f"{math.ceil(total / MIB)}Mi"}}}})
 
 
 def _has_other_resources(wanted: Manifest, existing: Manifest) -> bool:

@@ -16,8 +16,8 @@ from kubernetes.utils import quantity as kubernetes_quantity
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms.catalog import get_catalog
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.platforms.platform_catalog import get_catalog
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul import placement
 from meshkit.mesh.consul.placement import OS_LABEL, Placement
 from meshkit.mesh.federation.charts.choice import get_chart

@@ -10,9 +10,9 @@ from typing import Any
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.clusters.backends.base.clock import Clock
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission, Ref
+from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
 from meshkit.mesh.consul import gateway
 from meshkit.mesh.consul.images import get_server_version

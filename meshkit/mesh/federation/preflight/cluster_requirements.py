@@ -11,8 +11,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms import nat
-from meshkit.base.platforms.catalog import LoadBalancer, get_catalog, get_platform, get_title
+from meshkit.base.platforms import nat_ports
+from meshkit.base.platforms.platform_catalog import LoadBalancer, get_catalog, get_platform, get_title
 from meshkit.mesh.consul import internal_gateway, placement
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.preflight import capacity
@@ -149,11 +149,13 @@ def _note_used_port(datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[N
 def _note_small_nat(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[Note]:
     """Yield a note for a joining cluster behind Cloud NAT. Only the cloud's API reports the real number of ports."""
     has_public_peer = any(not other.gateway_internal for other in federation.datacenters if other is not datacenter)
-    is_behind_nat = nat.get_nat(datacenter.platform) is nat.GOOGLE and cluster.has_private_nodes and has_public_peer
+    is_behind_nat = (
+        nat_ports.get_nat(datacenter.platform) is nat_ports.GOOGLE and cluster.has_private_nodes and has_public_peer
+    )
     if is_behind_nat and not cluster.marker:
-        ports = nat.GOOGLE.ports
+        ports = nat_ports.GOOGLE.ports
         text = f"by default, a private node can open only {ports} connections to another datacenter in two minutes"
-        yield Note(f"{text}. Unless your NAT has dynamic port allocation, {nat.GOOGLE.hint}", datacenter.name)
+        yield Note(f"{text}. Unless your NAT has dynamic port allocation, {nat_ports.GOOGLE.hint}", datacenter.name)
 
 
 def _get_balancer(datacenter: Datacenter) -> LoadBalancer | None:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, probe_service
 from meshkit.mesh.consul.values import upstream_ports
 from meshkit.mesh.federation.config_entries import temporary_intentions

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import ANY, Intention

@@ -12,8 +12,7 @@ from typing import Any, TypeVar
 
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Consul, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import gateway
 from meshkit.mesh.consul.names import GATEWAY_SERVICE

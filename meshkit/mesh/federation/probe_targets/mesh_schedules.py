@@ -10,9 +10,9 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul.intention_owners import SCHEDULE, Owner
 from meshkit.mesh.consul.names import SERVER_API

@@ -8,8 +8,8 @@ import shlex
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.federation import Datacenter, Federation, Promotion
-from meshkit.clusters import lost_clusters
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters import clients
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -68,7 +68,7 @@ def check_forced(context: Context, new: Datacenter) -> None:
 def require_lost(context: Context, old: Datacenter, new: Datacenter) -> None:
     """Raise UsageError if the primary responds to this machine or to the next primary."""
     hint = f"promote without losses: meshkit promote {new.name}"
-    if not lost_clusters.is_lost(old.context):
+    if not clients.is_cluster_lost(old.context):
         raise UsageError(
             f"--unreachable: the cluster of the primary {old.name} still responds",
             hint=f"if only its API server has survived, remove the context {shlex.quote(old.context)} from your "

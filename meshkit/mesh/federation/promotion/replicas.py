@@ -10,8 +10,7 @@ from contextlib import suppress
 
 from meshkit.base.errors import RejectedError
 from meshkit.base.model.changes import Change
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each
 from meshkit.mesh.consul.config_entries import INTENTIONS, PROXY_DEFAULTS, RESOLVER, SERVICE_DEFAULTS
 from meshkit.mesh.federation.context import Context

@@ -8,7 +8,7 @@ from functools import partial
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation, Promotion
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.caller import Confirm
 from meshkit.mesh.federation.context import Context

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from meshkit.base.events import Progress
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.config_entries import GLOBAL, PROXY_DEFAULTS, writable
 from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.context import Context

@@ -7,10 +7,10 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.kubernetes import MANAGED_SELECTOR
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import deletion_plans, namespaces
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters import deletion_plans, own_namespaces
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.protected_objects import CLAIM, is_own_secret
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
@@ -47,4 +47,4 @@ def _find_deletions(context: Context, dc: Datacenter) -> Iterator[Deletion]:
     for release in RELEASES:
         # The settings for a new installation go with the datacenter.
         yield from (replace(each, is_final=True) for each in helm_releases.plan_uninstall(context, dc, release))
-    yield from namespaces.plan_deletion(context, dc.name, dc.namespace)
+    yield from own_namespaces.plan_deletion(context, dc.name, dc.namespace)

@@ -12,7 +12,7 @@ from typing import TypeVar
 from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
 from meshkit.mesh.federation import components, markers

@@ -15,8 +15,8 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Progress, Started
 from meshkit.base.kubernetes import MANAGED_SELECTOR, kubectl
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters import namespaces
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters import own_namespaces
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR, SERVER_SETTINGS, SERVERS
 from meshkit.mesh.federation import server_policy
@@ -234,7 +234,7 @@ def _describe_leftovers(context: Context, dc: Datacenter) -> str:
 
 def _remove_namespace(context: Context, dc: Datacenter) -> None:
     kube = context.kube[dc.name]
-    if not namespaces.delete_if_unused(context, dc.name, dc.namespace):
+    if not own_namespaces.delete_if_unused(context, dc.name, dc.namespace):
         return
     context.wait(
         TASK,

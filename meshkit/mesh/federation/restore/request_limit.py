@@ -9,12 +9,11 @@ from __future__ import annotations
 import json
 from dataclasses import replace
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.events import Progress
 from meshkit.base.files.spool import Content
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import SnapshotTooLargeError
+from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.context import Context
@@ -46,10 +45,10 @@ def _create_release(context: Context, datacenter: Datacenter, limit_bytes: int) 
         config = json.loads(get_value(wanted.values, "server.extraConfig") or "{}")
     except ValueError:
         return None
-    config = merge(config, {"limits": {"http_max_request_body_size": limit_bytes}})
-    values = merge(wanted.values, {"server": {"extraConfig": json.dumps(config)}})
+    config = merge_values(config, {"limits": {"http_max_request_body_size": limit_bytes}})
+    values = merge_values(wanted.values, {"server": {"extraConfig": json.dumps(config)}})
     installed = context.helm(datacenter.name).values(wanted.name, datacenter.namespace)
     if get_value(installed, "meshGateway.replicas") == 0:
         # Secondaries must not reach a primary that is still empty.
-        values = merge(values, {"meshGateway": {"replicas": 0}})
+        values = merge_values(values, {"meshGateway": {"replicas": 0}})
     return replace(wanted, values=values)

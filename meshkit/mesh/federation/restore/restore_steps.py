@@ -10,13 +10,13 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.config import helm_values
+from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.names import GATEWAY, PROBE, SERVER_CERT, SERVERS
 from meshkit.mesh.federation import components, future_certificates, manifests
@@ -112,7 +112,7 @@ def _install(datacenter: Datacenter, backup: Backup, context: Context) -> None:
     if not _needs_closed_gateway(context.federation, datacenter):
         releases.install(context, TASK, datacenter, wanted)
     elif not components.has_object(context, datacenter, "StatefulSet", SERVERS):
-        closed = replace(wanted, values=helm_values.merge(wanted.values, {"meshGateway": {"replicas": 0}}))
+        closed = replace(wanted, values=kubernetes.merge_values(wanted.values, {"meshGateway": {"replicas": 0}}))
         releases.install(context, TASK, datacenter, closed)
     workloads.wait_until_ready(context, TASK, datacenter, components.SERVERS)
 

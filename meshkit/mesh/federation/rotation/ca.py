@@ -18,9 +18,9 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_own_secret
-from meshkit.clusters.steps import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import manifests, mounted_secrets, server_reload, shared_state

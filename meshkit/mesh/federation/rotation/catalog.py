@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import node_loss, runner
 from meshkit.mesh.federation.backup import create
 from meshkit.mesh.federation.context import Context

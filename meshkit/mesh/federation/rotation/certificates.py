@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.federation import server_reload
 from meshkit.mesh.federation.backup.create import STEP as BACKUP

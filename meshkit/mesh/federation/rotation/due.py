@@ -18,14 +18,14 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.changes import Change
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.components import GATEWAYS
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.rotation.replacement import save_secrets_everywhere, save_secrets
+from meshkit.mesh.federation.rotation.replacement import save_secrets, save_secrets_everywhere
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.unfinished import CA, GOSSIP_KEY, MESH_CA, ORDER, TOKENS

@@ -17,9 +17,8 @@ from datetime import timedelta
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.certificates import list_certificates

@@ -17,9 +17,9 @@ from functools import partial
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.redaction.messages import shorten
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.steps import Step
+from meshkit.base.redaction import shorten
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import acl, names
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import get_latest_start
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul.names import SERVER_SELECTOR
 from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.charts.choice import get_chart

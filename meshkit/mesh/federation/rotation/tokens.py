@@ -11,9 +11,8 @@ from collections.abc import Sequence
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import acl, names
 from meshkit.mesh.federation import mounted_secrets, node_loss

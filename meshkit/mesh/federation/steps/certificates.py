@@ -14,7 +14,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import names

@@ -16,7 +16,7 @@ from meshkit.base.errors import UnreachableError
 from meshkit.base.events import Progress
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import write_each
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS

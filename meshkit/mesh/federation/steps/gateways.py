@@ -14,8 +14,8 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_catalog
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.platforms.platform_catalog import get_catalog
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.pod_problems import read_events
 from meshkit.mesh.consul import gateway, internal_gateway
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE

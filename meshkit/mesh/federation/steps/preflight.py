@@ -14,9 +14,9 @@ from functools import partial
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.kubernetes import kubectl, parse_version
 from meshkit.base.model.changes import Change
-from meshkit.base.model.clocks import find_skew
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.model.federation_state import find_skew
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.mesh.consul import failover, images
 from meshkit.mesh.federation.charts.choice import get_chart

@@ -12,8 +12,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, collect_together, write_each
 from meshkit.mesh.consul import acl, config_entries
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, GATEWAY_NAME, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS

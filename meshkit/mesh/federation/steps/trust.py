@@ -17,7 +17,7 @@ from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.kubernetes import MANAGED_SELECTOR, secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import write_each
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import future_certificates, manifests, server_names, server_policy, shared_state

@@ -16,8 +16,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.process.threads import Pool
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.mesh.checks import check, wan
 from meshkit.mesh.checks.catalog import CONVERGENCE
 from meshkit.mesh.consul import config_entries

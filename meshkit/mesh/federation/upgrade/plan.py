@@ -13,7 +13,7 @@ from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import DatacenterUpgrade, InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.rollout import get_groups
 from meshkit.mesh.consul import images, upgrades
 from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVERS

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from meshkit.base.pod import client
+from meshkit.base.pod import pod_http
 
 OVERDUE_SHARE = 1 / 4
 """The remaining share of a certificate's lifetime at which a server has missed two renewals."""
@@ -82,7 +82,7 @@ def is_accepted(pair: KeyPair, ca: str, server_name: str) -> bool:
             file.write(f"{pair.certificate}\n{pair.key}")
             file.flush()
             context.load_cert_chain(file.name, password="")
-        _shake_hands(client.trust_ca_text(ca).context, context, server_name)
+        _shake_hands(pod_http.trust_ca_text(ca).context, context, server_name)
     except (ssl.SSLError, ValueError):
         return False
     return True

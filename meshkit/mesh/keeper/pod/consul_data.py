@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from http import HTTPStatus
 
-from meshkit.base.pod.consul import ConsulClient
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.log import StatusError
+from meshkit.base.pod.pod_consul import ConsulClient
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul import names
 from meshkit.mesh.keeper.pod.settings import Settings

@@ -7,8 +7,8 @@ import ssl
 import time
 from collections.abc import Iterator
 
-from meshkit.base.pod.consul import ConsulClient
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_consul import ConsulClient
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul import names
 from meshkit.mesh.keeper.pod.certificates import Validity, read_validity

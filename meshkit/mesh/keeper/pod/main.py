@@ -9,8 +9,8 @@ import threading
 from collections.abc import Sequence
 from http import HTTPStatus
 
-from meshkit.base.pod import kubernetes
-from meshkit.base.pod.server import Handler, Page, create_server, create_text_page
+from meshkit.base.pod import pod_kubernetes
+from meshkit.base.pod.pod_server import Handler, Page, create_server, create_text_page
 from meshkit.mesh.keeper.pod import public_certificates
 from meshkit.mesh.keeper.pod.consul_data import ConsulData
 from meshkit.mesh.keeper.pod.dns_forwarding import DnsForwarding
@@ -25,7 +25,7 @@ READINESS_TASKS = (Renewal.name, ServedCertificates.name)
 """The pod is ready while these tasks work. So its readiness shows commands whether certificates are renewed."""
 
 
-def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[KeeperWork]:
+def create_tasks(settings: Settings, api: pod_kubernetes.ApiClient) -> list[KeeperWork]:
     """Return the tasks of a datacenter's keeper."""
     objects = ClusterObjects(api, settings.namespace)
     return [
@@ -41,7 +41,7 @@ def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[KeeperWo
 def main() -> None:
     """Start a thread for each task and one for the pages."""
     settings = Settings(**json.loads(sys.argv[1]))
-    api = kubernetes.ApiClient(kubernetes.find_server())
+    api = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
     tasks = [KeeperTask(work) for work in create_tasks(settings, api)]
     pages: dict[str, Handler] = {
         "/metrics": lambda _: create_text_page(format_metrics(settings.datacenter, tasks)),

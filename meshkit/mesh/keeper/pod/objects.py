@@ -6,9 +6,9 @@ import ipaddress
 import json
 import socket
 
-from meshkit.base.pod import gateways
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.kubernetes import ApiClient, Object
+from meshkit.base.pod import keeper_addresses
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_kubernetes import ApiClient, Object
 
 OPTIONS = "meshkit.dev/gateway"
 
@@ -30,11 +30,11 @@ class ClusterObjects:
 
     def store(self, key: str, text: str) -> None:
         """Set a key in the ConfigMap with the addresses. An alert reports if that ConfigMap is missing."""
-        found = self.find("configmaps", gateways.CONFIG_MAP)
+        found = self.find("configmaps", keeper_addresses.CONFIG_MAP)
         data = found.get("data") or {}
         if found and data.get(key, "") != text:
             changed = found | {"data": data | {key: text}}
-            self._api.request("PUT", f"{self._path}/configmaps/{gateways.CONFIG_MAP}", changed)
+            self._api.request("PUT", f"{self._path}/configmaps/{keeper_addresses.CONFIG_MAP}", changed)
 
 
 def is_wrongly_public(service: Object, host: str) -> bool:

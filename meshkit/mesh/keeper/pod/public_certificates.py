@@ -6,9 +6,9 @@ import base64
 import re
 from http import HTTPStatus
 
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.kubernetes import Object
-from meshkit.base.pod.server import Page, create_json_page, create_text_page
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_kubernetes import Object
+from meshkit.base.pod.pod_server import Page, create_json_page, create_text_page
 from meshkit.mesh.consul import names
 from meshkit.mesh.keeper.pod.objects import ClusterObjects
 

@@ -10,9 +10,8 @@ import time
 from collections import deque
 from collections.abc import Iterator, Sequence
 
-from meshkit.base.pod.errors import ProgramError, StatusError
-from meshkit.base.pod.kubernetes import ApiClient, Object
-from meshkit.base.pod.log import log_event
+from meshkit.base.pod.log import ProgramError, StatusError, log_event
+from meshkit.base.pod.pod_kubernetes import ApiClient, Object
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul import names
 from meshkit.mesh.keeper.pod.certificates import KeyPair, is_accepted, read_validity

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
-from meshkit.base.pod.consul import ConsulClient, read_credentials
+from meshkit.base.pod.pod_consul import ConsulClient, read_credentials
 from meshkit.mesh.consul import names
 
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Protocol
 
 from meshkit.base.pod import prometheus
+from meshkit.base.pod.pod_tasks import Task, count_failures
 from meshkit.base.pod.prometheus import MetricFamily
-from meshkit.base.pod.tasks import Task, count_failures
 
 INTERVAL_S = 10.0
 

@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError
 from meshkit.base.kubernetes import COMMAND_REASON
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.probes.outages.records import Evidence
 from meshkit.probes.outages.settings import Relevance
 from meshkit.probes.reasons import format_one_line

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from time import time
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
 from meshkit.probes.outages.records import Evidence
 from meshkit.probes.reasons import format_one_line
 
@@ -20,7 +20,7 @@ def read_effects(cluster: str, namespaces: Sequence[str], destinations: Collecti
     """Yield what happens to the exposures that these unreachable destinations serve. Skip silent or older proxies."""
     for namespace in namespaces[:MAX_NAMESPACES]:
         with suppress(ProgramError, KeyError, TypeError):
-            page = client.request(URL.format(namespace), timeout_s=TIMEOUT_S).parse_object("the proxy")
+            page = pod_http.request(URL.format(namespace), timeout_s=TIMEOUT_S).parse_object("the proxy")
             for route in page["routes"]:
                 text = f"{route['name']} was unavailable in {cluster}/{namespace}"
                 if route["served_by"]:

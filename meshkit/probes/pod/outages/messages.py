@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from meshkit.base.pod.prometheus import Labels
-from meshkit.base.redaction.messages import redact, shorten
+from meshkit.base.redaction import redact, shorten
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.outage import Outage

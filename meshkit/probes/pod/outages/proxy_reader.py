@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.redaction import shorten
 from meshkit.probes.outages.detector import MAX_SILENCE_S
 from meshkit.probes.outages.records import AVOIDED_PODS, MAX_NUMBER, REQUESTS
 from meshkit.probes.reasons import format_one_line
@@ -61,7 +61,7 @@ class Reading:
 
 def read_page(namespace: str) -> Mapping[str, Any]:
     """Return the page of a namespace's proxies, or raise ProgramError."""
-    response = client.request(URL.format(namespace), timeout_s=TIMEOUT_S, limit=MAX_BYTES)
+    response = pod_http.request(URL.format(namespace), timeout_s=TIMEOUT_S, limit=MAX_BYTES)
     if response.status == HTTPStatus.NOT_FOUND:
         raise ProgramError("the proxies are too old; update them with meshkit federate")
     return response.parse_object("the proxy")

@@ -14,9 +14,9 @@ from typing import Any
 from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.transport import ServerVerification
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.timed_http import ServerVerification
 from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.pod.outages.messages import Message
 
@@ -47,7 +47,7 @@ class Receiver:
             raise MeshkitError(f"{webhook.url} is not an http:// or https:// URL in ASCII without spaces")
         ca = replace(webhook.url, key=CA_KEY)
         try:
-            return cls(webhook, url, client.trust_ca_text(ca.get_text(secret)) if CA_KEY in secret["data"] else None)
+            return cls(webhook, url, pod_http.trust_ca_text(ca.get_text(secret)) if CA_KEY in secret["data"] else None)
         except (OSError, ValueError, TypeError):
             raise MeshkitError(f"{ca} contains no valid certificate") from None
 
@@ -60,7 +60,7 @@ class Receiver:
             pair = unquote_to_bytes(login if ":" in login else f"{login}:")
             headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
         try:
-            response = client.request(
+            response = pod_http.request(
                 self.url.geturl(),
                 "POST",
                 body=json.dumps(body).encode(),

@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from meshkit.base.kubernetes import Manifest, get_condition
-from meshkit.base.model.exposure import NONE
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure
+from meshkit.base.model.exposure import NONE, SHARED_NAMESPACE, SharedExposure
 from meshkit.services.exports.pod.documents import Entry
 from meshkit.services.exports.pod.entries import CLUSTERS_ANNOTATION, RefusedError
 from meshkit.services.exports.pod.merge import MergedService

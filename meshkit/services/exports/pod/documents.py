@@ -9,7 +9,7 @@ from typing import Any
 
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.services.expose.planning.objects import create_document
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 

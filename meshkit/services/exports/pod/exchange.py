@@ -8,9 +8,9 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.server import Page, create_json_page, create_text_page
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_server import Page, create_json_page, create_text_page
 from meshkit.services.exports.pod.documents import DAMAGE, Entry, dump_additions, dump_entries, parse_entries
 from meshkit.services.expose.planning.sites import create_digest
 
@@ -52,7 +52,7 @@ class Subscriber:
     def poll(self, address: str) -> Sequence[Entry] | None:
         """Return the entries from ``HOST:PORT``, or None if they are unchanged. Raise ProgramError."""
         name = f"the controller in {self._cluster}"
-        response = client.request(f"http://{address}{PATH}?tag={self._tag}", limit=MAX_BYTES)
+        response = pod_http.request(f"http://{address}{PATH}?tag={self._tag}", limit=MAX_BYTES)
         if response.status != HTTPStatus.OK:
             raise ProgramError(f"the request to {name} got HTTP status {response.status}")
         document = response.parse_object(name)

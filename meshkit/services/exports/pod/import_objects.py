@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from meshkit.base.kubernetes import MANAGED, Manifest
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure
+from meshkit.base.model.exposure import SHARED_NAMESPACE, SharedExposure
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.services.exports.pod.documents import Entry, Port
 from meshkit.services.exports.pod.merge import MergedService, match_ports

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from meshkit.base.kubernetes import Manifest, find_difference, get_labels, get_name, get_value
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.log import StatusError
 from meshkit.services.exports.pod import import_objects
 from meshkit.services.exports.pod.inventory import WATCHES, Inventory, get_full_name
 from meshkit.services.exports.pod.merge import MergedService

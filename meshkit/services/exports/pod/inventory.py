@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.services.exports.pod.documents import PEERS
 from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SERVICE_LABEL

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 
-from meshkit.base.model.shared_exposure import SharedExposure
+from meshkit.base.model.exposure import SharedExposure
 from meshkit.services.exports.pod.documents import Listeners
 from meshkit.services.exports.pod.port_pool import Pool, get_namespace
 from meshkit.services.expose.planning.caller_rules import Access, list_ranges

@@ -12,12 +12,12 @@ from http import HTTPStatus
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_name
-from meshkit.base.model.shared_exposure import CONTROLLER_PORT, SharedExposure, expose_controllers
+from meshkit.base.model.exposure import CONTROLLER_PORT, SharedExposure, expose_controllers
 from meshkit.base.pod import prometheus
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.kubernetes import ApiClient, find_server
-from meshkit.base.pod.server import Page, create_server, create_text_page
-from meshkit.base.pod.tasks import Task, count_failures
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_kubernetes import ApiClient, find_server
+from meshkit.base.pod.pod_server import Page, create_server, create_text_page
+from meshkit.base.pod.pod_tasks import Task, count_failures
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.exports.pod import exchange
 from meshkit.services.exports.pod.documents import Entry, Problem

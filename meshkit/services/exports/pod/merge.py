@@ -10,8 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.model.exposure import ExposedPort, Member, Source
-from meshkit.base.model.shared_exposure import Part, SharedExposure, list_shared_places
+from meshkit.base.model.exposure import ExposedPort, Member, Part, SharedExposure, Source, list_shared_places
 from meshkit.services.exports.pod.documents import CLUSTER_SET_IP, HEADLESS, Entries, Entry, Port
 from meshkit.services.exports.pod.entries import (
     ALLOWED_ANNOTATION,

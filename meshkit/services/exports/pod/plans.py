@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import Manifest, get_name
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure, expose_controllers
+from meshkit.base.model.exposure import SHARED_NAMESPACE, SharedExposure, expose_controllers
 from meshkit.services.exports.pod import admission, listeners, merge
 from meshkit.services.exports.pod.documents import (
     IMPORT_FAILED,

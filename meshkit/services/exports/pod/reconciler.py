@@ -12,10 +12,10 @@ from itertools import zip_longest
 from typing import Any
 
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.kubernetes import ApiClient
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.model.exposure import SHARED_NAMESPACE
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_kubernetes import ApiClient
+from meshkit.base.redaction import shorten
 from meshkit.services.exports.pod import conditions, documents, plans
 from meshkit.services.exports.pod.documents import DAMAGE, IMPORT_FAILED, PEERS, Entries, Entry, Problem
 from meshkit.services.exports.pod.importer import Attempt, Importer

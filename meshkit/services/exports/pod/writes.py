@@ -8,10 +8,9 @@ from contextlib import contextmanager
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import Manifest, find_difference
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.base.pod.errors import StatusError
-from meshkit.base.pod.kubernetes import APPLY, ApiClient, ignore_absence
-from meshkit.base.pod.log import log_event
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.pod.log import StatusError, log_event
+from meshkit.base.pod.pod_kubernetes import APPLY, ApiClient, ignore_absence
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.expose.planning.objects import is_current
 

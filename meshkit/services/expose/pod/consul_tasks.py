@@ -19,9 +19,9 @@ from dataclasses import replace
 from datetime import datetime
 from http import HTTPStatus
 
-from meshkit.base.pod import client, kubernetes
-from meshkit.base.pod.consul import ConsulClient, ConsulConnection, Credentials
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod import pod_http, pod_kubernetes
+from meshkit.base.pod.log import ProgramError, StatusError
+from meshkit.base.pod.pod_consul import ConsulClient, ConsulConnection, Credentials
 from meshkit.services.expose.pod import cached_values, status_page
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.cached_values import EMPTY, ConsulValues, Intentions, Leaf, choose_leaf, restrict
@@ -30,7 +30,7 @@ from meshkit.services.expose.pod.proxy_view import Json, View
 from meshkit.services.expose.pod.status_page import MISSING
 
 
-def _connect(view: View, timeout_s: float = client.TIMEOUT_S) -> ConsulConnection:
+def _connect(view: View, timeout_s: float = pod_http.TIMEOUT_S) -> ConsulConnection:
     """Return a connection with the view's address and credentials."""
     credentials = Credentials(view.credentials["ca.crt"], view.credentials["token"])
     server_name = f"server.{view.config['datacenter']}.consul"
@@ -272,7 +272,7 @@ class CacheUpdater:
         self._due = time.monotonic() + CACHE_INTERVAL_S
 
     def _update(self, identity: str, own: ConsulValues | None) -> None:
-        api = kubernetes.ApiClient(kubernetes.find_server())
+        api = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
         path = api.get_path("api/v1", f"secrets/{CACHE}")
         secret = api.find(path)
         if secret is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import detours, envoy_control, recent_outcomes, self_tests, traffic_counters
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.health_pages import describe_import

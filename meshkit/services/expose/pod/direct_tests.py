@@ -23,12 +23,12 @@ from http import HTTPStatus
 from http.client import HTTP_PORT, HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 
-from meshkit.base.pod.errors import QueryError, StatusError
-from meshkit.base.pod.server import Page, create_json_page, create_text_page
-from meshkit.base.pod.transport import limit_responses
-from meshkit.base.protocols import blocking, catalog
-from meshkit.base.protocols.headers import Fields, override
-from meshkit.base.protocols.steps import Hello
+from meshkit.base.pod.log import QueryError, StatusError
+from meshkit.base.pod.pod_server import Page, create_json_page, create_text_page
+from meshkit.base.pod.timed_http import limit_responses
+from meshkit.base.protocols import conversations, protocol_catalog
+from meshkit.base.protocols.exchange_steps import Hello
+from meshkit.base.protocols.header_fields import Fields, override
 from meshkit.services.expose.pod import timed_calls
 from meshkit.services.expose.pod.proxy_names import (
     CLOSED,
@@ -101,7 +101,7 @@ def send_request(port: Import, path: str) -> Json:
 
 def _test_connection(port: Import, connection: socket.socket, began: float) -> Json:
     """Wait for a greeting, which proves the whole path with one connection. Otherwise, test a tunnel."""
-    if greeting := _listen(connection, GREETER_S if port["port"] in catalog.GREETING_PORTS else LISTEN_S):
+    if greeting := _listen(connection, GREETER_S if port["port"] in protocol_catalog.GREETING_PORTS else LISTEN_S):
         return _describe(0, "", began) | _leave(connection, greeting)
     return _test_tunnel(port, connection)
 
@@ -138,16 +138,16 @@ def _test_tunnel(port: Import, connection: socket.socket) -> Json:
 def _listen(connection: socket.socket, wait_s: float) -> bytes | None:
     """Return a greeting, no bytes if the connection ends, or None if it stays silent."""
     try:
-        return blocking.listen(connection, wait_s) or None
+        return conversations.listen(connection, wait_s) or None
     except (EOFError, ConnectionError):
         return b""
 
 
 def _leave(connection: socket.socket, greeting: bytes) -> Json:
     """Answer a greeting. Return its protocol, and an error if the server refuses the client."""
-    found = {"greeting": catalog.recognize(greeting)}
+    found = {"greeting": protocol_catalog.recognize(greeting)}
     with suppress(OSError, EOFError):
-        _, answer = blocking.leave(connection, greeting, HELLO, REQUEST_S)
+        _, answer = conversations.leave(connection, greeting, HELLO, REQUEST_S)
         if answer and answer.outcome == "refused":
             found["error"] = f"{REFUSAL}{answer.text}"
     return found

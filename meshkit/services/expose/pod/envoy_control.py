@@ -12,8 +12,8 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import urlencode
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_lines, envoy_logs, filter_chains
 from meshkit.services.expose.pod.envoy_clusters import create_clusters
 from meshkit.services.expose.pod.envoy_http import RUNTIME, create_jwt_filter
@@ -189,7 +189,7 @@ def _create_overload_manager(memory_bytes: int) -> Json:
 def request_admin(path: str, method: str = "GET", *, timeout_s: float = ADMIN_S) -> bytes:
     """Return a page of Envoy's admin interface. Raise RequestError if Envoy doesn't respond."""
     url = f"http://127.0.0.1:{ADMIN_PORT}{path}"
-    return client.request(url, method, timeout_s=timeout_s, limit=MAX_PAGE_BYTES).body
+    return pod_http.request(url, method, timeout_s=timeout_s, limit=MAX_PAGE_BYTES).body
 
 
 @cache

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.envoy_serving import can_compare_pods

@@ -16,10 +16,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TypedDict, cast
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_server import Page, create_json_page
 from meshkit.base.pod.prometheus import Labels, MetricFamily
-from meshkit.base.pod.server import Page, create_json_page
 from meshkit.services.expose.pod import envoy_control, peer_routing, status_page, traffic_counters, withdrawal
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import (
@@ -344,7 +344,7 @@ def _read_siblings(snapshot: Snapshot) -> Iterator[Report]:
         report = Report(requests=[], avoided_pods=[], is_complete=False)
         if time.monotonic() - began < SIBLING_S:
             with suppress(ProgramError):
-                response = client.request(f"http://{host}:{port}{FAILURES_PAGE}?own=true", timeout_s=SIBLING_S)
+                response = pod_http.request(f"http://{host}:{port}{FAILURES_PAGE}?own=true", timeout_s=SIBLING_S)
                 report = cast("Report", response.parse_object("the proxy"))
         yield report
 

@@ -24,7 +24,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from meshkit.base.pod.errors import QueryError
+from meshkit.base.pod.log import QueryError
 from meshkit.services.expose.pod import detours
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.hop_series import (

@@ -24,8 +24,8 @@ from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod.proxy_names import (
     DENIED,
     DIRECT_HEADER,
@@ -135,14 +135,14 @@ class PatientPoll(threading.Thread):
             if (first := self._measure(connection)) and (second := self._measure(connection)):
                 self.rtt_s = min(first, second)
 
-    def _measure(self, connection: client.Connection) -> float | None:
+    def _measure(self, connection: pod_http.Connection) -> float | None:
         began = time.monotonic()
         response = connection.request("/", headers=self._headers, timeout_s=PATIENT_S)
         return None if response.headers.get(ERROR_HEADER, "").startswith("source") else time.monotonic() - began
 
 
-def _create_connection() -> client.Connection:
-    return client.Connection(f"http://127.0.0.1:{TUNNEL_PORT}")
+def _create_connection() -> pod_http.Connection:
+    return pod_http.Connection(f"http://127.0.0.1:{TUNNEL_PORT}")
 
 
 class PeerWatcher:

@@ -21,10 +21,9 @@ from functools import partial
 from http import HTTPStatus
 
 from meshkit.base.pod import prometheus
-from meshkit.base.pod.errors import RequestError
-from meshkit.base.pod.log import log_event
-from meshkit.base.pod.server import Handler, Page, Server, create_json_page, create_text_page
-from meshkit.base.pod.tasks import Task, Work, count_failures
+from meshkit.base.pod.log import RequestError, log_event
+from meshkit.base.pod.pod_server import Handler, Page, Server, create_json_page, create_text_page
+from meshkit.base.pod.pod_tasks import Task, Work, count_failures
 from meshkit.services.expose.pod import (
     detours,
     direct_tests,

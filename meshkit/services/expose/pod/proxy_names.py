@@ -145,6 +145,7 @@ VERSION = "meshkit.dev/version"
 """The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
 
 GREETING_FILES = tuple(
-    f"meshkit/base/protocols/{name}.py" for name in ("blocking", "catalog", "mysql", "redis", "smtp", "ssh", "steps")
+    f"meshkit/base/protocols/{name}.py"
+    for name in ("conversations", "exchange_steps", "protocol_catalog", "mysql", "redis", "smtp", "ssh")
 )
 """The files with which a test connection answers a server's greeting."""

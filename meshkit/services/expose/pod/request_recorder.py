@@ -26,8 +26,8 @@ from typing import NamedTuple
 
 from meshkit.base.model import thresholds
 from meshkit.base.model.thresholds import PROCESS_MARGIN_S, SLOW_STEP_S
-from meshkit.base.pod.errors import QueryError
-from meshkit.base.pod.server import Page
+from meshkit.base.pod.log import QueryError
+from meshkit.base.pod.pod_server import Page
 from meshkit.services.expose.pod import envoy_lines
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.envoy_lines import Ending, RequestLine

@@ -18,8 +18,8 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from meshkit.base.protocols import blocking, catalog
-from meshkit.base.protocols.steps import Hello
+from meshkit.base.protocols import conversations, protocol_catalog
+from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY
 from meshkit.services.expose.pod.proxy_view import Address, Export, Import, View
@@ -247,12 +247,12 @@ class HostChecker:
         return True
 
     def _spare(self, key: str, protocol: str) -> None:
-        if protocol in catalog.RISKS:
+        if protocol in protocol_catalog.RISKS:
             self._greeters[key] = time.monotonic() + CAREFUL_S
 
     def _get_patience_s(self, export: Export) -> float:
         key = export["key"]
-        if key in self._greeters or export["port"] in catalog.GREETING_PORTS:
+        if key in self._greeters or export["port"] in protocol_catalog.GREETING_PORTS:
             return CAREFUL_S
         self._counts[key] = self._counts.get(key, 0) + 1
         return PATIENT_S if self._counts[key] % PATIENT_CHECKS == 1 else LISTEN_S
@@ -260,8 +260,8 @@ class HostChecker:
 
 def answer_greeting(connection: socket.socket, wait_s: float, notice: Callable[[str], None] = lambda _: None) -> bool:
     """Leave a server that speaks first, and pass its protocol to ``notice``. Return False if the server refuses."""
-    if not (greeting := blocking.listen(connection, wait_s)):
+    if not (greeting := conversations.listen(connection, wait_s)):
         return True
-    notice(catalog.recognize(greeting))
-    _, answer = blocking.leave(connection, greeting, Hello(PROXY), HOST_TIMEOUT_S)
+    notice(protocol_catalog.recognize(greeting))
+    _, answer = conversations.leave(connection, greeting, Hello(PROXY), HOST_TIMEOUT_S)
     return not (answer and answer.outcome == "refused")

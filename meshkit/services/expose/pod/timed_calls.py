@@ -15,9 +15,9 @@ from http.client import HTTPException
 from time import monotonic
 from typing import Any
 
-from meshkit.base.pod.transport import TimedResponse
-from meshkit.base.protocols import blocking, catalog
-from meshkit.base.protocols.steps import Hello
+from meshkit.base.pod.timed_http import TimedResponse
+from meshkit.base.protocols import conversations, protocol_catalog
+from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.services.expose.pod.proxy_names import ERROR_HEADER
 
 LOOKUP_S = 11.0
@@ -74,9 +74,11 @@ def connect(address: str, listen_s: float = CONNECT_S) -> dict[str, Any]:
     result["seconds"] = monotonic() - began
     result["connect_s"] = result["seconds"] - result["lookup_s"]
     with connection, suppress(OSError, EOFError):
-        if greeting := blocking.listen(connection, CONNECT_S if int(port) in catalog.GREETING_PORTS else listen_s):
+        if greeting := conversations.listen(
+            connection, CONNECT_S if int(port) in protocol_catalog.GREETING_PORTS else listen_s
+        ):
             result["seconds"] = monotonic() - began
-            _, answer = blocking.leave(connection, greeting, Hello(client="meshkit-trace"), CONNECT_S)
+            _, answer = conversations.leave(connection, greeting, Hello(client="meshkit-trace"), CONNECT_S)
             if answer and answer.outcome == "refused":
                 result["refusal"] = answer.text
     return result

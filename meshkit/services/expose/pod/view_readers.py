@@ -15,9 +15,9 @@ from http import HTTPStatus
 from urllib.parse import urlencode, urljoin, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
-from meshkit.base.pod import client, kubernetes
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.tasks import Task
+from meshkit.base.pod import pod_http, pod_kubernetes
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_tasks import Task
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.peer_routing import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.services.expose.pod.proxy_names import (
@@ -42,7 +42,7 @@ OWN_POLL_S = 2.0
 
 def watch(api: str, resource: str, **selectors: str) -> Iterator[list[Json]]:
     """Yield the matching objects of this namespace at once and after each change."""
-    client = kubernetes.ApiClient(kubernetes.find_server())
+    client = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
     return client.follow(client.get_path(api, resource), **selectors)
 
 
@@ -52,7 +52,7 @@ def watch_slices() -> Iterator[list[Json]]:
     selector = f"{SERVICE_LABEL},!{MEMBER_LABEL}"
     if not os.environ.get(SHARED_VARIABLE):
         return watch(api, "endpointslices", labelSelector=selector)
-    client = kubernetes.ApiClient(kubernetes.find_server())
+    client = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
     return client.follow(f"/{api}/endpointslices", trim_slice, labelSelector=f"{selector},!{IMPORT_LABEL}")
 
 
@@ -67,7 +67,7 @@ def watch_data(kind: str, name: str, *keys: str) -> Iterator[Json]:
 
 def list_services(**selectors: str) -> dict[str, Json]:
     """Return the specs of this namespace's matching Services by name."""
-    api = kubernetes.ApiClient(kubernetes.find_server())
+    api = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
     query = urlencode({"resourceVersion": "0", **selectors})  # from the API server's cache
     found = api.request("GET", f"{api.get_path('api/v1', 'services')}?{query}")["items"]
     return {each["metadata"]["name"]: each["spec"] for each in found}
@@ -114,8 +114,8 @@ class ObjectChecker:
 
 
 def _has_object(api: str, resource: str, name: str) -> bool:
-    client = kubernetes.ApiClient(kubernetes.find_server())
-    return client.find(client.get_path(api, f"{resource}/{name}"), accept=kubernetes.ONLY_METADATA) is not None
+    client = pod_kubernetes.ApiClient(pod_kubernetes.find_server())
+    return client.find(client.get_path(api, f"{resource}/{name}"), accept=pod_kubernetes.ONLY_METADATA) is not None
 
 
 class PeerTask(Task):
@@ -227,7 +227,7 @@ def _download(url: str) -> Json:
     for _ in range(MAX_REDIRECTS + 1):
         if not url.startswith("https://"):
             raise ProgramError("a URL does not start with https://")
-        response = client.request(
+        response = pod_http.request(
             url,
             headers={"User-Agent": PROXY},
             proxy="" if proxy_bypass(urlsplit(url).netloc) else getproxies().get("https", ""),

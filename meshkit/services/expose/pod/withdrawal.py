@@ -12,8 +12,8 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import TypedDict
 
-from meshkit.base.pod import client
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
@@ -119,5 +119,5 @@ def list_agents(snapshot: Snapshot) -> list[Address]:
 
 def _get(address: Address, path: str) -> bytes | None:
     host, port = address
-    response = client.request(f"http://{host}:{port}{path}", timeout_s=TIMEOUT_S)
+    response = pod_http.request(f"http://{host}:{port}{path}", timeout_s=TIMEOUT_S)
     return response.body if response.status == HTTPStatus.OK else None

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_name, get_value
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.proxy_status import TIMEOUT_S

@@ -10,8 +10,7 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
-from meshkit.base.model.exposure import Exposure, Place, split_all
-from meshkit.base.model.shared_exposure import is_controller
+from meshkit.base.model.exposure import Exposure, Place, is_controller, split_all
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status

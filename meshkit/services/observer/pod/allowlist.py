@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from urllib.parse import parse_qsl, quote, urlencode
 
-from meshkit.base.model.observer import CERTIFICATE, REFUSED, Request
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.model.observer_protocol import CERTIFICATE, REFUSED, Request
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.mesh.consul.names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
 from meshkit.services.expose.pod.proxy_names import ADMIN_PORT, AGENT_PORT, PROXY
 from meshkit.services.observer.pod.errors import RelayError

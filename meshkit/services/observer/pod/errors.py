@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.log import ProgramError
 
 
 class RelayError(ProgramError):

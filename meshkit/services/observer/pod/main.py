@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from functools import partial
 from http import HTTPStatus
 
-from meshkit.base.model.observer import MAX_TIMEOUT_S, PORT, VERSION, Request
-from meshkit.base.pod.errors import ProgramError, QueryError
-from meshkit.base.pod.kubernetes import ApiClient, find_server
-from meshkit.base.pod.server import Handler, Page, create_json_page, create_server, create_text_page
+from meshkit.base.model.observer_protocol import MAX_TIMEOUT_S, PORT, VERSION, Request
+from meshkit.base.pod.log import ProgramError, QueryError
+from meshkit.base.pod.pod_kubernetes import ApiClient, find_server
+from meshkit.base.pod.pod_server import Handler, Page, create_json_page, create_server, create_text_page
 from meshkit.services.observer.pod import scopes
 from meshkit.services.observer.pod.allowlist import Allowlist
 from meshkit.services.observer.pod.relay import Relay

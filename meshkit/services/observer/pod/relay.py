@@ -13,11 +13,20 @@ from functools import lru_cache
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse, IncompleteRead, RemoteDisconnected
 
-from meshkit.base.model.observer import BROKEN, CERTIFICATE, CLOSED, NAME, REFUSED, SILENT, UNREACHABLE, Request
-from meshkit.base.pod import client, gateways
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.kubernetes import ApiClient, Object
-from meshkit.base.pod.transport import ServerVerification
+from meshkit.base.model.observer_protocol import (
+    BROKEN,
+    CERTIFICATE,
+    CLOSED,
+    NAME,
+    REFUSED,
+    SILENT,
+    UNREACHABLE,
+    Request,
+)
+from meshkit.base.pod import keeper_addresses, pod_http
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_kubernetes import ApiClient, Object
+from meshkit.base.pod.timed_http import ServerVerification
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, HTTPS_PORT
 from meshkit.services.observer.pod import scopes, tunnels
 from meshkit.services.observer.pod.allowlist import AllowedPage, Allowlist
@@ -69,7 +78,7 @@ class Relay:
         if not wanted:
             return
         path = f"/api/v1/namespaces/{self.allowlist.consul_namespace}"
-        public = gateways.get_addresses(self.api.find(f"{path}/configmaps/{gateways.CONFIG_MAP}") or {})
+        public = keeper_addresses.get_addresses(self.api.find(f"{path}/configmaps/{keeper_addresses.CONFIG_MAP}") or {})
         pods = self.api.list_objects(f"{path}/pods", labelSelector=GATEWAY_SELECTOR)
         own = {f"{address}:{GATEWAY_CONTAINER_PORT}" for pod in pods if (address := pod["status"].get("podIP"))}
         if not wanted <= {*own, *map(str, public.values())}:
@@ -104,7 +113,7 @@ def _read_page(stream: tunnels.Stream, page: AllowedPage, headers: dict[str, str
 def _read_body(response: HTTPResponse, page: AllowedPage) -> Iterator[Object]:
     """Yield a body. Only a page that needs trimming is held in memory, because results of probes can be large."""
     if page.trim and response.status == HTTPStatus.OK:
-        yield {"text": json.dumps(page.trim(json.loads(response.read(client.LIMIT))))}
+        yield {"text": json.dumps(page.trim(json.loads(response.read(pod_http.LIMIT))))}
         return
     chunks = iter(lambda: response.read(tunnels.CHUNK_BYTES), b"")
     for text in codecs.iterdecode(chunks, "utf-8", errors="replace"):
@@ -119,7 +128,7 @@ def _read_credentials(api: ApiClient, _period: float) -> tuple[str, ServerVerifi
     secret = api.request("GET", api.get_path("api/v1", f"secrets/{NAME}"))
     try:
         data = {key: base64.b64decode(secret["data"][key]).decode() for key in ("token", "ca.crt")}
-        trust = client.trust_ca_text(data["ca.crt"], "127.0.0.1")
+        trust = pod_http.trust_ca_text(data["ca.crt"], "127.0.0.1")
     except (KeyError, OSError, ValueError) as error:
         raise ProgramError(f"Secret {NAME} is damaged") from error
     trust.context.verify_flags = ssl.VerifyFlags(trust.context.verify_flags | NO_CHECK_TIME)

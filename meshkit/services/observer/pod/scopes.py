@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from meshkit.base.model.observer import NAME, NAMESPACE, ON_CALL, TEAM
-from meshkit.base.pod.kubernetes import ApiClient, Object
+from meshkit.base.model.observer_protocol import NAME, NAMESPACE, ON_CALL, TEAM
+from meshkit.base.pod.pod_kubernetes import ApiClient, Object
 from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR
 
 REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"

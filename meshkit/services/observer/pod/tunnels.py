@@ -19,10 +19,10 @@ from http.client import HTTPException, HTTPResponse
 from itertools import cycle
 from typing import Any, Protocol, TypeVar, cast
 
-from meshkit.base.model.observer import ABSENT, BROKEN, CLOSED_BY_POD, UNREACHABLE, Request
-from meshkit.base.pod import client
-from meshkit.base.pod.kubernetes import ApiClient
-from meshkit.base.pod.transport import ServerVerification
+from meshkit.base.model.observer_protocol import ABSENT, BROKEN, CLOSED_BY_POD, UNREACHABLE, Request
+from meshkit.base.pod import pod_http
+from meshkit.base.pod.pod_kubernetes import ApiClient
+from meshkit.base.pod.timed_http import ServerVerification
 from meshkit.services.observer.pod.errors import RelayError
 
 CONTINUATION = 0
@@ -199,7 +199,7 @@ def connect(api: ApiClient, request: Request) -> Iterator[Tunnel]:
         except (OSError, HTTPException) as error:
             raise RelayError(UNREACHABLE, "the port forward did not open") from error
         if response.status != HTTPStatus.SWITCHING_PROTOCOLS:
-            raise RelayError(_classify(response.status), client.format_reason(response.read(), token=""))
+            raise RelayError(_classify(response.status), pod_http.format_reason(response.read(), token=""))
         connection.settimeout(request.timeout_s)
         yield Tunnel(connection, response.fp)
 

@@ -16,9 +16,9 @@ from fakes.kube import FakeCluster
 from linux_only import needs_linux
 from meshkit.base.errors import ConflictError, DeadlineError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.clusters.backends import kube_errors
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.programs.containers import MAX_ATTEMPTS
-from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.programs.ephemeral_containers import MAX_ATTEMPTS
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture.live import capture_target, container, run
 from meshkit.diagnosis.capture.live.run import Capture
 from meshkit.diagnosis.capture.pcap_writer import CaptureWriter

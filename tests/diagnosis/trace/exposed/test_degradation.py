@@ -7,7 +7,7 @@ import pytest
 
 from fakes.exposed_evidence import FAST, FIRST, SECOND, SLOW, WORKING
 from fakes.restarted_pods import create_restarted
-from meshkit.clusters.backends.base.kube import Reply
+from meshkit.clusters.backends.client_protocols import Reply
 from meshkit.diagnosis.trace.exposed.causes import application, degradation
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.follow_ups.application import explain_tls

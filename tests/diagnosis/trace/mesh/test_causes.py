@@ -14,8 +14,7 @@ from fakes.cases_envoy import CASES as OF_ENVOY
 from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
-from meshkit.base.model.federation_state import FullVolume
-from meshkit.base.model.nodes import LostNode
+from meshkit.base.model.federation_state import FullVolume, LostNode
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget, Rule
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES

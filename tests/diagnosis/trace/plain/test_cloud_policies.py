@@ -7,7 +7,7 @@ import pytest
 from fakes.kube import FakeCluster
 from fakes.plain_cluster import define, put_owner, put_pod, put_policy, put_service
 from meshkit.base.kubernetes import is_selected
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.collect import backends, dns_path, legs
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

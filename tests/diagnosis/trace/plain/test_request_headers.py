@@ -8,7 +8,7 @@ from fakes.kube import FakeCluster
 from fakes.plain_cluster import define
 from meshkit.base.errors import UsageError
 from meshkit.base.protocols import http2
-from meshkit.base.protocols.steps import Hello
+from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.diagnosis.trace.plain import request_headers
 from meshkit.diagnosis.trace.plain.arguments import Target, TraceOptions, parse_target
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

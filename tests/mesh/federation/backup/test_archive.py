@@ -17,10 +17,9 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from fakes import snapshots
 from fakes.federation import FakeFederation
-from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import spool
-from meshkit.base.files.inputs import MIB
+from meshkit.base.files.inputs import MIB, read_passphrase
 from meshkit.cli.terminal import ask_backup_passphrase
 from meshkit.mesh.federation.backup import archive, encryption
 from meshkit.mesh.federation.backup.archive import Backup

@@ -19,8 +19,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import InstalledVersion
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.mesh.consul import config_entries, names
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import compare_and_set, components, datacenter_values, manifests, runner

@@ -11,7 +11,7 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import consul_access, runner
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.state.state_directory import State

@@ -13,7 +13,7 @@ from fakes.definitions import definition
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation_state import Candidate
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired import inventory

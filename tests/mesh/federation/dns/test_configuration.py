@@ -10,7 +10,7 @@ from base.platforms import features
 from fakes.kube import FakeCluster
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.dns import configuration
 
 DC = Datacenter("aks", "aks")

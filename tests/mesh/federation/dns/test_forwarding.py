@@ -12,7 +12,7 @@ from fakes.dns import COREFILE, read_corefile
 from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import server_objects
 from meshkit.mesh.federation.dns import configuration, forwarding

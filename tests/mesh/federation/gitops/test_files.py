@@ -12,8 +12,8 @@ import yaml
 
 from fakes import objects
 from fakes.federation import FakeFederation
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import UsageError
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.consul import config_entries, names
 from meshkit.mesh.federation.charts.official import pod_webhook
@@ -44,7 +44,7 @@ def of_official(world: FakeFederation) -> tuple[RenderedDatacenter, ...]:
 
 def with_values(one: RenderedDatacenter, values: dict[str, Any]) -> RenderedDatacenter:
     consul, probe = one.releases
-    return replace(one, releases=(replace(consul, values=merge(consul.values, values)), probe))
+    return replace(one, releases=(replace(consul, values=merge_values(consul.values, values)), probe))
 
 
 def loaded(text: str) -> list[dict[str, Any]]:

@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError
 from meshkit.base.events import Progress
 from meshkit.base.model.changes import UpgradeTarget
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import drift, runner
 from meshkit.mesh.federation.desired import discover, merge
 from meshkit.mesh.federation.install import releases

@@ -11,8 +11,8 @@ from fakes.federation import FakeFederation
 from fakes.kube import Rollout
 from fakes.workloads import SERVER_ADDRESS
 from meshkit.base.errors import DeadlineError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official.gateway_registration import CONTROLLER_LABEL

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.base.kubernetes import MANAGED
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.install import readiness_gates
 from meshkit.mesh.federation.install.readiness_gates import AUTO_MODE, CONTROLLER, LABELS, POD_WEBHOOK, WEBHOOKS
 

@@ -11,7 +11,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.base.kubernetes import create_release_labels
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation.charts.light.chart import LIGHT

@@ -9,8 +9,7 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError, UnreachableError
-from meshkit.clusters.backends.base.consul import Member
-from meshkit.clusters.backends.base.kube import Ref, Reply
+from meshkit.clusters.backends.client_protocols import Member, Ref, Reply
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.install import timers
 from meshkit.mesh.federation.rotation import tokens

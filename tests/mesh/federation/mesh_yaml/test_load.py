@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from meshkit.base.config.document import LIMITS
+from meshkit.base.config.config_files import LIMITS
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation.mesh_yaml.build import load

@@ -13,7 +13,7 @@ from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import create_namespace
 from meshkit.base.model.changes import UpgradeTarget
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.preflight import admission, admission_objects, chart_values
 from meshkit.mesh.federation.upgrade import plan

@@ -17,8 +17,8 @@ from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import namespaces
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters import own_namespaces
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import markers, runner
 from meshkit.mesh.federation.charts.official.chart import OFFICIAL
 from meshkit.mesh.federation.preflight import cluster_facts
@@ -29,7 +29,7 @@ from meshkit.mesh.federation.steps import preflight, settings
 DC = Datacenter("aks", "aks", primary=True)
 CONSULS_KINDS = ("ServiceIntentions", "ProxyDefaults", "ServiceDefaults", "ServiceResolvers")
 ANYONE_MAY = {("get", "version"), ("get", "apis"), ("create", "selfsubjectaccessreviews")}
-LISTED_KINDS = (*namespaces.BUILT_IN_KINDS, "CustomResourceDefinition", "Namespace", "PersistentVolume")
+LISTED_KINDS = (*own_namespaces.BUILT_IN_KINDS, "CustomResourceDefinition", "Namespace", "PersistentVolume")
 FOR_DRY_RUN = ("create", "pods")
 """Without this permission, preflight tests only the workloads."""
 FOR_DELETIONS = {

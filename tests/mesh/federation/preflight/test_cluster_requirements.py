@@ -13,7 +13,7 @@ from base.platforms import features, nodes
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.placement import Placement
 from meshkit.mesh.federation.charts.light.chart import LIGHT
 from meshkit.mesh.federation.context import Context

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.charts.official.chart import OFFICIAL
 from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.preflight import cluster_facts

@@ -14,8 +14,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Consul, Ref
 from meshkit.mesh.consul.names import auth_method
 from meshkit.mesh.federation import markers, runner
 from meshkit.mesh.federation.charts.official import source

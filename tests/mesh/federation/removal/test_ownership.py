@@ -16,7 +16,7 @@ from fakes.installations import Made, install, values
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.removal import teardown
 

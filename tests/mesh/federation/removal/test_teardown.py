@@ -12,7 +12,7 @@ from fakes.federation import FakeFederation, described
 from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.removal import teardown
 

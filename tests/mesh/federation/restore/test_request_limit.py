@@ -8,9 +8,8 @@ from dataclasses import replace
 import pytest
 
 from fakes.consul import FakeConsul
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.consul import SnapshotTooLargeError
+from meshkit.base.kubernetes import get_value, merge_values
+from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
 from meshkit.mesh.federation import lock, runner
 from meshkit.mesh.federation.backup.create import create_backup
 from meshkit.mesh.federation.install import releases
@@ -64,7 +63,7 @@ def test_settings_and_closed_gateway_stay_with_official_chart(official, monkeypa
     primary = official.federation.primary
     snapshot = context.consul("aks").snapshot()
     release = releases.create_consul_spec(context, primary, releases.require_gateway_addresses(context))
-    closed = merge(release.values, {"meshGateway": {"replicas": 0}})
+    closed = merge_values(release.values, {"meshGateway": {"replicas": 0}})
     releases.install(context, "restore", primary, replace(release, values=closed))
     before = json.loads(read_values(official)["server"]["extraConfig"])
     accepted = limit_requests(official, monkeypatch)

@@ -8,7 +8,7 @@ from fakes.consul import FakeConsul
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import lock, runner
 from meshkit.mesh.federation.backup.archive import Backup
 from meshkit.mesh.federation.backup.create import create_backup

@@ -12,7 +12,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner, shared_state, state_refresh
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.rotation import catalog, certificates

@@ -11,7 +11,7 @@ from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import secret_text
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.rotation.gossip_key import STEPS
 from meshkit.mesh.federation.state.secrets import FederationSecrets

@@ -13,7 +13,7 @@ from meshkit.base.events import Finished
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import runner, server_reload
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.kube import Rollout
 from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.base.events import Progress
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.steps import datacenters, gateways, trust
 

@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation, officially
 from fakes.kube import FakeCluster, LoadBalancers
 from meshkit.base.errors import CombinedError, DeadlineError
 from meshkit.base.events import Note, Progress
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import manifests, runner
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.steps import gateways, trust

@@ -11,7 +11,7 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Permission, Ref
+from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.mesh.federation.state.state_directory import State

@@ -7,7 +7,7 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.steps import datacenters, gateways, proxies, settings, trust
 

@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.kube import Rollout
 from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Progress
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import KEEPALIVE
 from meshkit.mesh.federation.charts.official import resources

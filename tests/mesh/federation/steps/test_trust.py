@@ -10,7 +10,7 @@ from datetime import timedelta
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation.steps import trust
 from meshkit.mesh.pki import inspect, profiles

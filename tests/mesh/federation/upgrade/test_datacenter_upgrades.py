@@ -14,7 +14,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Progress
 from meshkit.base.model.changes import DatacenterUpgrade, UpgradeTarget
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import drift, runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import merge

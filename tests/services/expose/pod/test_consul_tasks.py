@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 import released
-from meshkit.base.pod import kubernetes
-from meshkit.base.pod.errors import RequestError, StatusError
+from meshkit.base.pod import pod_kubernetes
+from meshkit.base.pod.log import RequestError, StatusError
 from meshkit.services.expose.pod import cached_values, consul_tasks, status_page
 from meshkit.services.expose.pod.proxy_agent import Agent, ProxyTask
 from meshkit.services.expose.pod.proxy_view import View
@@ -116,7 +116,7 @@ def consul(monkeypatch):
 @pytest.fixture(autouse=True)
 def secret(monkeypatch):
     made = Secret()
-    monkeypatch.setattr(kubernetes, "ApiClient", lambda _: made)
+    monkeypatch.setattr(pod_kubernetes, "ApiClient", lambda _: made)
     monkeypatch.setattr(consul_tasks, "CACHE_INTERVAL_S", 0)
     return made
 

@@ -11,7 +11,7 @@ import pytest
 
 from fakes.exposed_evidence import SERVER, WORKING
 from meshkit.base.errors import MeshkitError
-from meshkit.base.pod.errors import QueryError
+from meshkit.base.pod.log import QueryError
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.services.expose.pod import direct_tests
 from meshkit.services.expose.pod.agent_state import SharedState

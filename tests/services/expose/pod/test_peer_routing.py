@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from meshkit.base.model.exposure import ProxySettings
-from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod.log import RequestError
 from meshkit.mesh.federation.install.load_balancer import DRAIN_S, EXPOSED_DRAIN_S
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S

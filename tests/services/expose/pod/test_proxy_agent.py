@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from meshkit.base.model.shared_exposure import expose_controllers
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.model.exposure import expose_controllers
+from meshkit.base.pod.log import ProgramError
 from meshkit.services.expose.pod import envoy_control, view_readers
 from meshkit.services.expose.pod.agent_state import Applied
 from meshkit.services.expose.pod.peer_routing import USED_POLL_S, PeerReport, PeerWatcher

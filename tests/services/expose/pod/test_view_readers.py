@@ -10,8 +10,8 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 
 import pytest
 
-from meshkit.base.pod.client import trust_ca_text
-from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_http import trust_ca_text
 from meshkit.services.expose.pod import view_readers
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import SHARED_VARIABLE

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from meshkit.base.kubernetes import get_value
+from meshkit.base.model.exposure import is_controller
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.model.shared_exposure import is_controller
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.errors import UnreachableError
-from meshkit.base.model.nodes import merge_lost
+from meshkit.base.model.federation_state import merge_lost_nodes
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, NODE_LOST, LostNodes, UnreachableCluster
 from meshkit.diagnosis.trace.common.path_restarts import MEMORY_KILL
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
@@ -51,7 +51,7 @@ def _observe_lost_nodes(evidence: ExposedEvidence) -> Iterator[LostNodes]:
         if datacenter in probed:
             continue
         sides = [(side, hop) for side, hop in evidence.sides if side.place.datacenter == datacenter]
-        nodes = merge_lost(node for side, _ in sides for node in side.lost_nodes)
+        nodes = merge_lost_nodes(node for side, _ in sides for node in side.lost_nodes)
         hit = [(bool(side.ready), hop) for side, hop in sides if any(pod.lost_node for pod in side.pods)]
         has_replica, hop = min(hit, key=lambda each: each[0], default=(True, CONTROL_PLANE))
         # Until Kubernetes notices the loss, DNS queries also go to that node, which can stall the test request.

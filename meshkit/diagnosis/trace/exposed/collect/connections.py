@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.programs.pod_program import Program
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod import direct_tests
@@ -21,7 +21,7 @@ from meshkit.services.expose.pod.proxy_view import Json, View
 
 CONNECT_S = 20.0
 CALL_FILES = (
-    "meshkit/base/pod/transport.py",
+    "meshkit/base/pod/timed_http.py",
     "meshkit/services/expose/pod/timed_calls.py",
     "meshkit/services/expose/pod/proxy_names.py",
     *GREETING_FILES,

@@ -9,10 +9,9 @@ from dataclasses import dataclass
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.exposure import Exposure, Place
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.base.platforms.catalog import find_refusal_hint
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
+from meshkit.base.platforms.platform_catalog import find_refusal_hint
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.names import ExposedName
 from meshkit.diagnosis.trace.exposed.path import ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter

@@ -15,8 +15,8 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
-from meshkit.base.pod import gateways
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.pod import keeper_addresses
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import DataSource, list_manifests
 from meshkit.diagnosis.trace.exposed import legs
@@ -118,8 +118,8 @@ def _share(total: int, parts: int, position: int) -> int:
 
 def _read_public_addresses(context: Context, evidence: ExposedEvidence) -> dict[str, str]:
     dc = context.get_cluster(evidence.path.caller.datacenter)
-    found = context.kube[dc.name].get(Ref("ConfigMap", gateways.CONFIG_MAP, dc.namespace))
-    return {name: str(address) for name, address in gateways.get_addresses(found or {}).items()}
+    found = context.kube[dc.name].get(Ref("ConfigMap", keeper_addresses.CONFIG_MAP, dc.namespace))
+    return {name: str(address) for name, address in keeper_addresses.get_addresses(found or {}).items()}
 
 
 @dataclass(frozen=True)

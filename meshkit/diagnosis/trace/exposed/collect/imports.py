@@ -6,8 +6,8 @@ import json
 from contextlib import suppress
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.services.expose.planning.objects import is_own, is_own_service

@@ -12,11 +12,10 @@ from typing import Any
 from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.base.model.nodes import LostNode, merge_lost
-from meshkit.clusters.backends.base.kube import Kube, Ref
-from meshkit.clusters.concurrent_calls import PER_SERVER, call_all, call_each
-from meshkit.clusters.lazy_values import Once
-from meshkit.clusters.lost_pods import list_lost_nodes
+from meshkit.base.model.federation_state import LostNode, merge_lost_nodes
+from meshkit.clusters.backends.client_protocols import Kube, Ref
+from meshkit.clusters.concurrent_calls import PER_SERVER, Once, call_all, call_each
+from meshkit.clusters.node_states import list_lost_nodes
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
@@ -96,7 +95,7 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
         error=errors.get("proxies"),
         pages=pages,
         silent=silent,
-        lost_nodes=merge_lost((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
+        lost_nodes=merge_lost_nodes((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
         members=found.get("members", {}),
         records=found.get("DNS records", {}),
         instances=found.get("catalog entry"),

@@ -9,7 +9,7 @@ from functools import partial
 
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.programs.program import Program
+from meshkit.clusters.programs.pod_program import Program
 from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, Proxies, has_failed

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from meshkit.base.kubernetes import get_name, get_value
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared

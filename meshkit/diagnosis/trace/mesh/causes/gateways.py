@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes.lost_pods import has_lost_gateway, is_sent_to_lost_node

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.platforms import nat
+from meshkit.base.platforms import nat_ports
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import gateways
@@ -40,7 +40,7 @@ def has_other_reason(evidence: Evidence, finding: Finding, other: Finding) -> bo
 
 def describe_doubt(evidence: Evidence) -> str:
     """Return an addition to a finding about a blocked port, if other pods may have used up a small NAT's ports."""
-    if _describe_new_connections(evidence) and nat.get_nat(evidence.source.platform) is not nat.AWS:
+    if _describe_new_connections(evidence) and nat_ports.get_nat(evidence.source.platform) is not nat_ports.AWS:
         return "; open connections still work, so either the rule is new, or the NAT has no free port"
     return ""
 
@@ -84,7 +84,7 @@ def _count_connections(evidence: Evidence) -> int:
     symptom="new connections to the other datacenter time out, while open ones keep working",
     evidence="Consul's requests pass on an open connection, new connections from the gateway's node get no response, "
     "and the gateway has many open or recently closed connections to the same address",
-    fix=nat.UNKNOWN.hint,
+    fix=nat_ports.UNKNOWN.hint,
     rank=Rank.ROOT,
 )
 def _detect_exhausted_ports(evidence: Evidence) -> Problems:
@@ -92,7 +92,7 @@ def _detect_exhausted_ports(evidence: Evidence) -> Problems:
     failure = _describe_new_connections(evidence)
     if not failure:
         return
-    found = nat.get_nat(source.platform)
+    found = nat_ports.get_nat(source.platform)
     used = _count_connections(evidence)
     if used >= found.fewest_ports * VISIBLE_SHARE:
         text = f"{failure}, but open connections work; a gateway pod has {used} open or recently closed ones"

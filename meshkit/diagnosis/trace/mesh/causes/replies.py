@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence

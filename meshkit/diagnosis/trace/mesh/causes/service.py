@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, responder, timeouts

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence

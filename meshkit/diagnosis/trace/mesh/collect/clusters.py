@@ -10,8 +10,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_condition, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes, was_ready
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
 from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets

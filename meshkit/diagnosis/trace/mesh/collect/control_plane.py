@@ -13,7 +13,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, Instance, Rule

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.protocols.catalog import RISKS
+from meshkit.base.protocols.protocol_catalog import RISKS
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.common.headers import Headers

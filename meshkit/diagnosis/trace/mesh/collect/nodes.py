@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.model.nodes import merge_lost
+from meshkit.base.model.federation_state import merge_lost_nodes
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.collect import clusters
@@ -36,7 +36,7 @@ def skip_lost_instances(context: Context, side: PathEnd) -> PathEnd:
     return replace(
         side,
         consul=replace(view, sidecars=others) if is_served else view,
-        lost_nodes=merge_lost((*side.lost_nodes, *lost.values())),
+        lost_nodes=merge_lost_nodes((*side.lost_nodes, *lost.values())),
         lost_instances=len(lost),
         has_lost_service=not is_served,
     )

@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.process.repeats import repeated
-from meshkit.base.protocols import http1
-from meshkit.base.protocols.headers import override
-from meshkit.base.redaction.messages import shorten
-from meshkit.clusters.backends.base.kube import Kube, Reply
+from meshkit.base.protocols import http1_parser
+from meshkit.base.protocols.header_fields import override
+from meshkit.base.redaction import shorten
+from meshkit.clusters.backends.client_protocols import Kube, Reply
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.consul_values import Upstream
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
@@ -147,7 +147,7 @@ def send_request(  # noqa: PLR0913 - the sender and the parts of the request
         tag,
         ended=_get_end(reply),
         took_s=reply.took_s,
-        status=http1.parse_status(reply.data),
+        status=http1_parser.parse_status(reply.data),
         head=_get_head(reply.data),
         port=upstream.port,
         path=path,
@@ -163,12 +163,12 @@ def _get_end(reply: Reply) -> Ended:
     return "closed" if reply.ended else "timeout"
 
 
-def _parse_start(data: bytes) -> tuple[http1.Head | None, bytes]:
+def _parse_start(data: bytes) -> tuple[http1_parser.Head | None, bytes]:
     """Return the head and the body of an HTTP response, as far as they have arrived and are valid."""
-    parser = http1.ResponseParser()
+    parser = http1_parser.ResponseParser()
     head = None
     body = b""
-    with suppress(EOFError, http1.InvalidResponseError):
+    with suppress(EOFError, http1_parser.InvalidResponseError):
         parser.add_received(data)
         head = parser.read_head()
         while part := parser.read_body():

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.engine.cause import Finding

@@ -8,13 +8,13 @@ from contextlib import ExitStack
 from dataclasses import replace
 from time import monotonic
 
-from meshkit.base.protocols import blocking, catalog
-from meshkit.base.protocols.steps import Answer, Hello, Inbox
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.base.protocols import conversations, protocol_catalog
+from meshkit.base.protocols.exchange_steps import Answer, Hello, Inbox
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd, TaggedRequest
 
-PORTS = {**catalog.GREETING_PORTS, 5432: "postgres", 6379: "redis"}
+PORTS = {**protocol_catalog.GREETING_PORTS, 5432: "postgres", 6379: "redis"}
 HELLO = Hello(client="meshkit-trace")
 TIMEOUT_S = 4.0
 """The time for the port forward, the TLS handshakes in both clouds, and the exchange."""
@@ -45,28 +45,28 @@ def ask(kube: Kube, pod: Pod, port: int, tag: str, protocol: str) -> TaggedReque
 
 def recognize(request: TaggedRequest, data: bytes) -> TaggedRequest:
     """Add the protocol and the refusal of a server that has answered an HTTP request with its greeting."""
-    protocol = catalog.recognize(data)
-    if protocol not in catalog.GREETING_PORTS.values():
+    protocol = protocol_catalog.recognize(data)
+    if protocol not in protocol_catalog.GREETING_PORTS.values():
         return request
     try:
-        next(catalog.start(protocol, HELLO, Inbox(data)))
+        next(protocol_catalog.start(protocol, HELLO, Inbox(data)))
     except StopIteration as stop:  # the greeting alone ends the exchange
         return _add_answer(request, protocol, stop.value)
     return replace(request, protocol=protocol)
 
 
 def _converse(stack: ExitStack, connection: socket.socket, protocol: str) -> tuple[str, Answer | None]:
-    if protocol in catalog.RISKS:
-        if not (greeting := blocking.listen(connection, TIMEOUT_S)):
+    if protocol in protocol_catalog.RISKS:
+        if not (greeting := conversations.listen(connection, TIMEOUT_S)):
             raise TimeoutError
-        return blocking.leave(connection, greeting, HELLO, TIMEOUT_S)
+        return conversations.leave(connection, greeting, HELLO, TIMEOUT_S)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # the sidecars verify each other, and the exchange sends no secret
-    conversation = blocking.Conversation(
+    conversation = conversations.Conversation(
         connection, TIMEOUT_S, lambda plain: stack.enter_context(context.wrap_socket(plain))
     )
-    return protocol, conversation.run(catalog.start(protocol, HELLO, Inbox()))
+    return protocol, conversation.run(protocol_catalog.start(protocol, HELLO, Inbox()))
 
 
 def _add_answer(request: TaggedRequest, protocol: str, answer: Answer | None) -> TaggedRequest:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_labels, get_value, kubectl
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, network

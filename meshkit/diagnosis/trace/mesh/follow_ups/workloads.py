@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_name, get_value, kubectl
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.protocols.catalog import TITLES
+from meshkit.base.protocols.protocol_catalog import TITLES
 from meshkit.base.protocols.urls import SCHEMES
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.base.yaml.text import dump_yaml
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_deaf, find_failing
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -14,10 +14,9 @@ from typing import Any
 from meshkit.base.errors import LostConnectionError, MeshkitError
 from meshkit.base.kubernetes import get_name
 from meshkit.base.process.repeats import repeated
-from meshkit.base.redaction.messages import redact
-from meshkit.clusters.backends.base.kube import Execution, Kube
-from meshkit.clusters.programs.libraries import HTTP2
-from meshkit.clusters.programs.program import Program
+from meshkit.base.redaction import redact
+from meshkit.clusters.backends.client_protocols import Execution, Kube
+from meshkit.clusters.programs.pod_program import HTTP2_LIBRARIES, Program
 from meshkit.diagnosis.trace.plain.collect.containers import Container
 from meshkit.diagnosis.trace.plain.pod import messages
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Burst, Lookup, Question, Request, Task
@@ -30,7 +29,7 @@ PROGRAM = Program(
         "meshkit/diagnosis/trace/plain/pod/*.py",
         "meshkit/base/protocols/*.py",
     ),
-    libraries=HTTP2,
+    libraries=HTTP2_LIBRARIES,
 )
 RESULTS = {Request: Attempt, Question: Lookup, messages.Traceroute: messages.Routers, Burst: messages.Plateau}
 MARGIN_S = 60.0

@@ -11,8 +11,8 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.programs import containers, specs
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.programs import ephemeral_containers, pod_specs
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.plain.collect.objects import STAND_IN_LABEL
 from meshkit.diagnosis.trace.plain.policies import get_stable_labels
@@ -58,15 +58,15 @@ class Container:
 
 def find_reusable(pod: Manifest, image: str) -> str:
     """Return the name of an earlier trace's container that can run the program, or an empty string."""
-    return containers.find_reusable(pod, prefix=PREFIX, image=image)
+    return ephemeral_containers.find_reusable(pod, prefix=PREFIX, image=image)
 
 
 def add_ephemeral(session: AnySession, kube: Kube, pod: Manifest, image: str) -> Container:
     """Add an ephemeral container to a pod unless it has one, and wait until the container runs."""
     ref = Ref("Pod", get_name(pod), pod["metadata"]["namespace"])
     create = partial(_create_container, image=image, idle_s=EPHEMERAL_IDLE_S)
-    name = containers.add_ephemeral(kube, ref, create, prefix=PREFIX)
-    return _wait(session, kube, name, partial(containers.read_pod, kube, ref))
+    name = ephemeral_containers.add_ephemeral(kube, ref, create, prefix=PREFIX)
+    return _wait(session, kube, name, partial(ephemeral_containers.read_pod, kube, ref))
 
 
 @contextmanager
@@ -76,7 +76,7 @@ def start_stand_in(session: AnySession, kube: Kube, pod: Manifest, image: str, e
     container = _create_container(pod, image, STAND_IN_IDLE_S) | {"resources": RESOURCES}
     name = container["name"]
     template = _create_template(pod, container)
-    kube.validate(specs.create_pod(name, template, namespace=namespace))
+    kube.validate(pod_specs.create_pod(name, template, namespace=namespace))
     deadline_s = int(2 * START_TIMEOUT_S + extra_s)
 
     def read() -> Manifest | None:
@@ -87,7 +87,7 @@ def start_stand_in(session: AnySession, kube: Kube, pod: Manifest, image: str, e
         return found
 
     try:
-        kube.create(specs.create_job(name, template, namespace=namespace, deadline_s=deadline_s))
+        kube.create(pod_specs.create_job(name, template, namespace=namespace, deadline_s=deadline_s))
         yield _wait(session, kube, name, read)
     finally:
         with suppress(MeshkitError):  # the Job also ends by itself
@@ -95,7 +95,7 @@ def start_stand_in(session: AnySession, kube: Kube, pod: Manifest, image: str, e
 
 
 def _create_template(pod: Manifest, container: Manifest) -> Manifest:
-    return specs.create_template(
+    return pod_specs.create_template(
         [container],
         user=_choose_user(pod),
         labels=get_stable_labels(pod) | {STAND_IN_LABEL: container["name"]},
@@ -110,12 +110,12 @@ def _create_container(pod: Manifest, image: str, idle_s: int) -> Manifest:
     name = PREFIX + secrets.token_hex(3)
     command = ["python3", "-IS", "-c", WAIT, name, str(idle_s)]
     user = _choose_user(pod)
-    return specs.create_container(name, image=image, command=command, user=user, imagePullPolicy="IfNotPresent")
+    return pod_specs.create_container(name, image=image, command=command, user=user, imagePullPolicy="IfNotPresent")
 
 
-def _choose_user(pod: Manifest) -> specs.User:
+def _choose_user(pod: Manifest) -> pod_specs.User:
     number = choose_user(pod)
-    return specs.User(uid=number, gid=number)
+    return pod_specs.User(uid=number, gid=number)
 
 
 def _wait(session: AnySession, kube: Kube, name: str, read: Callable[[], Manifest | None]) -> Container:
@@ -124,10 +124,10 @@ def _wait(session: AnySession, kube: Kube, name: str, read: Callable[[], Manifes
 
     def describe_pending() -> str:
         pod.update(read() or {})
-        if "running" in containers.get_state(pod, name):
+        if "running" in ephemeral_containers.get_state(pod, name):
             return ""
         rules = pod_problems.PLAIN_PODS
-        if pod and (problem := containers.find_start_problem(kube, pod, name, hint=hint, rules=rules)):
+        if pod and (problem := ephemeral_containers.find_start_problem(kube, pod, name, hint=hint, rules=rules)):
             raise ImageError(problem.text, hint, scope=kube.context)
         return f"container {name} not started yet"
 

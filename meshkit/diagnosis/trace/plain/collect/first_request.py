@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from meshkit.base.protocols.headers import find_value
+from meshkit.base.protocols.header_fields import find_value
 from meshkit.base.protocols.urls import OVER_HTTP, SCHEMES
 from meshkit.diagnosis.trace.plain.collect import negotiation
 from meshkit.diagnosis.trace.plain.collect.agent import Agent

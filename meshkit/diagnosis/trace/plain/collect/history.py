@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, is_ready
 from meshkit.base.model.problems import Hop
-from meshkit.base.redaction.messages import shorten
+from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.common.pod_history import RECENT, Restart, format_age, list_restarts
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_state
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart

@@ -11,7 +11,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name
 from meshkit.base.process.threads import Pool
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.common import sockets

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.diagnosis.trace.plain.causes.proxy_errors import CLOSED_EARLY
 from meshkit.diagnosis.trace.plain.circumstances import Upstream
 from meshkit.diagnosis.trace.plain.collect.agent import Agent

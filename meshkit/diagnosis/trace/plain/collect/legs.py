@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_selected
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.plain.allowing import create_allowing
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from meshkit.base.protocols.catalog import ANSWERABLE, RISKS
+from meshkit.base.protocols.protocol_catalog import ANSWERABLE, RISKS
 from meshkit.base.protocols.urls import SCHEMES
 from meshkit.diagnosis.trace.plain.pod.messages import CLOSED, NOT_GRPC, RESET, TIMEOUT, WANTS_TLS, Attempt, Request
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 
 STAND_IN_LABEL = "meshkit.dev/stand-in"
 NODE_FIELDS = ("metadata.name", "spec.podCIDRs", "status.addresses")

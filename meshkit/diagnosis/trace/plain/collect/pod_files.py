@@ -9,9 +9,9 @@ from contextlib import suppress
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name
-from meshkit.base.protocols.headers import Fields
-from meshkit.base.redaction.messages import shorten
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.base.protocols.header_fields import Fields
+from meshkit.base.redaction import shorten
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.diagnosis.trace.common.log_lines import HIDDEN
 from meshkit.diagnosis.trace.plain.request_headers import hide_values
 

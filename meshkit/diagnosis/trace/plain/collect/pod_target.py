@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_containers, get_value, kubectl
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, encode_path
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value
-from meshkit.clusters.backends.base.kube import Execution
+from meshkit.clusters.backends.client_protocols import Execution
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.common.cpu_periods import READ_COUNTERS, parse_periods
 from meshkit.diagnosis.trace.plain.causes.delays import NOTICEABLE_S

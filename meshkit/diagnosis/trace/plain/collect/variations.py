@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from http import HTTPStatus
 
-from meshkit.base.protocols.headers import override
+from meshkit.base.protocols.header_fields import override
 from meshkit.base.protocols.urls import OVER_HTTP
 from meshkit.diagnosis.trace.plain.collect.agent import Agent
 from meshkit.diagnosis.trace.plain.collect.negotiation import TWINS

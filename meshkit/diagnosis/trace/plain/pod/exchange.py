@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 
-from meshkit.base.protocols import blocking, catalog
-from meshkit.base.protocols.steps import Answer, Hello, Inbox, decode
+from meshkit.base.protocols import conversations, protocol_catalog
+from meshkit.base.protocols.exchange_steps import Answer, Hello, Inbox, decode
 from meshkit.base.protocols.urls import OVER_HTTP, OVER_HTTP2, OVER_UDP, SCHEMES
 from meshkit.diagnosis.trace.plain.pod import handshake, http1, idle, messages
 from meshkit.diagnosis.trace.plain.pod.connections import create_socket, describe
@@ -122,9 +122,9 @@ def _use(connection: socket.socket, request: Request, attempt: Attempt, stack: E
     attempt.stage = "tls" if scheme.has_tls else "response"
     time.sleep(request.hold_s)
     listen_s = request.listen_s if scheme.protocol else max(request.listen_s, QUIET_S)
-    greeting = blocking.listen(connection, listen_s) if listen_s else b""
+    greeting = conversations.listen(connection, listen_s) if listen_s else b""
     expected = "http2" if scheme.protocol in OVER_HTTP2 else scheme.protocol
-    if greeting and (scheme.has_tls or expected == "http" or catalog.recognize(greeting) != expected):
+    if greeting and (scheme.has_tls or expected == "http" or protocol_catalog.recognize(greeting) != expected):
         _leave(connection, request, attempt, greeting)
         return
     connection.settimeout(request.timeout_s)
@@ -139,10 +139,10 @@ def _use(connection: socket.socket, request: Request, attempt: Attempt, stack: E
 def _leave(connection: socket.socket, request: Request, attempt: Attempt, greeting: bytes) -> None:
     """Reply to a greeting that the request didn't expect. That is a failure if the request names a protocol."""
     attempt.received = len(greeting)
-    attempt.protocol = catalog.recognize(greeting)
+    attempt.protocol = protocol_catalog.recognize(greeting)
     answer = None
     try:
-        _, answer = blocking.leave(connection, greeting, Hello(CLIENT), request.timeout_s)
+        _, answer = conversations.leave(connection, greeting, Hello(CLIENT), request.timeout_s)
     except (OSError, EOFError):
         if request.scheme == "tcp":
             raise
@@ -150,14 +150,14 @@ def _leave(connection: socket.socket, request: Request, attempt: Attempt, greeti
         attempt.error = messages.NOT_HTTP if request.scheme == "http" else messages.FOREIGN
     elif answer:
         _note_answer(attempt, answer, greeting)
-    elif attempt.protocol == catalog.UNKNOWN and _is_closing(connection):
+    elif attempt.protocol == protocol_catalog.UNKNOWN and _is_closing(connection):
         attempt.marker = messages.DOUBTFUL_REFUSAL
         attempt.reply = decode(greeting)
 
 
 def _is_closing(connection: socket.socket) -> bool:
     try:
-        blocking.listen(connection, CLOSING_S)
+        conversations.listen(connection, CLOSING_S)
     except (OSError, EOFError):
         return True
     return False
@@ -179,10 +179,10 @@ def _converse(
         asks_role=True,
         headers=request.headers,
     )
-    exchange = catalog.start(scheme.protocol, hello, Inbox(greeting))
+    exchange = protocol_catalog.start(scheme.protocol, hello, Inbox(greeting))
     timeout_s = request.connect_timeout_s if request.scheme in OVER_UDP else request.timeout_s
     wrap = partial(handshake.secure, request=request, attempt=attempt, stack=stack)
-    conversation = blocking.Conversation(connection, timeout_s, wrap)
+    conversation = conversations.Conversation(connection, timeout_s, wrap)
     began = time.monotonic()
     try:
         answer = conversation.run(exchange)

@@ -8,9 +8,9 @@ import time
 from contextlib import suppress
 from http import HTTPStatus
 
-from meshkit.base.protocols import catalog
-from meshkit.base.protocols.headers import Fields, find_value, override
-from meshkit.base.protocols.http1 import Framing, Head, InvalidResponseError, ResponseParser, parse_status
+from meshkit.base.protocols import protocol_catalog
+from meshkit.base.protocols.header_fields import Fields, find_value, override
+from meshkit.base.protocols.http1_parser import Framing, Head, InvalidResponseError, ResponseParser, parse_status
 from meshkit.diagnosis.trace.plain.pod import idle, messages
 from meshkit.diagnosis.trace.plain.pod.messages import CLIENT, Attempt, Request
 
@@ -201,9 +201,9 @@ def _note_invalid(attempt: Attempt, error: InvalidResponseError) -> None:
 
 def note_foreign(attempt: Attempt, data: bytes, error: str) -> None:
     """Record a response in another protocol than that of the request."""
-    protocol = catalog.recognize(data)
+    protocol = protocol_catalog.recognize(data)
     attempt.error = error
-    attempt.protocol = "" if protocol == catalog.UNKNOWN else protocol
+    attempt.protocol = "" if protocol == protocol_catalog.UNKNOWN else protocol
     attempt.marker = messages.WANTS_TLS if data.startswith(TLS_ALERT) else ""
 
 

@@ -8,9 +8,9 @@ from http import HTTPStatus
 from typing import Literal
 
 from meshkit.base.protocols import dns
-from meshkit.base.protocols.catalog import TITLES, UNKNOWN
-from meshkit.base.protocols.headers import Fields
-from meshkit.base.protocols.steps import TlsMode
+from meshkit.base.protocols.exchange_steps import TlsMode
+from meshkit.base.protocols.header_fields import Fields
+from meshkit.base.protocols.protocol_catalog import TITLES, UNKNOWN
 
 CLIENT = "meshkit-trace"
 CONNECT_S = 3.5

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from meshkit.base.protocols.headers import Fields
+from meshkit.base.protocols.header_fields import Fields
 
 PUBLIC = re.compile(
     r"host|user-agent|accept(-charset|-encoding|-language)?|content-type|cache-control|origin|range|te"

@@ -9,12 +9,10 @@ from contextlib import AbstractContextManager, nullcontext
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
-from meshkit.base.model.changes import Change
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.clusters.steps import Step
+from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.charts.official import application_pods
 from meshkit.mesh.federation.context import Context
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL, Datacenter, Federation
-from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.mesh.consul import images, versions
 from meshkit.mesh.federation.context import Context
 

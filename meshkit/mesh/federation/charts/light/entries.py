@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from meshkit.base.model.federation import Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
 from meshkit.mesh.federation.context import Context
 

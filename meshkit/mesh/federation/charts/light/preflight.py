@@ -8,8 +8,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.clusters.backends.base.kube import Permission
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.mesh.federation.charts.official import network_cleanup
 from meshkit.mesh.federation.charts.parts import StaleFindings
 from meshkit.mesh.federation.context import Context

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import gateway, images, metrics, placement, versions
 from meshkit.mesh.consul.values import Values, create_common_values, refer_to_token
 
@@ -28,9 +27,9 @@ def create_values(federation: Federation, datacenter: Datacenter, addresses: Map
         },
         **_admit_monitoring(datacenter),
     }
-    own = merge(own, _create_images(federation, datacenter))
-    own = merge(own, placement.create_values(PLACED_PARTS))
-    return merge(merge(create_common_values(federation, datacenter, addresses), own), datacenter.values)
+    own = merge_values(own, _create_images(federation, datacenter))
+    own = merge_values(own, placement.create_values(PLACED_PARTS))
+    return merge_values(merge_values(create_common_values(federation, datacenter, addresses), own), datacenter.values)
 
 
 def create_objects(*_: object) -> tuple[Manifest, ...]:

@@ -15,7 +15,7 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.context import Context

@@ -9,7 +9,7 @@ from __future__ import annotations
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_condition, has_condition, kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.names import INJECTOR, INJECTOR_PORT, INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import resources
 

@@ -6,12 +6,12 @@ import ipaddress
 from dataclasses import replace
 from urllib.parse import urlsplit
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation, host_port
-from meshkit.base.platforms.catalog import list_features_with_values
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.platforms.platform_catalog import list_features_with_values
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import images, upgrades, versions
 from meshkit.mesh.federation.charts.official import chart_versions, gateway_api
 from meshkit.mesh.federation.cluster_features import select_features
@@ -91,5 +91,5 @@ def _add_feature_values(context: Context, datacenter: Datacenter) -> Datacenter:
     except MeshkitError:
         return datacenter
     for feature in features:
-        datacenter = replace(datacenter, values=merge(feature.values, datacenter.values))
+        datacenter = replace(datacenter, values=merge_values(feature.values, datacenter.values))
     return datacenter

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from meshkit.base.kubernetes import MANAGED, kubectl
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.config_entries import Entry
 from meshkit.mesh.consul.names import INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import controller, resources

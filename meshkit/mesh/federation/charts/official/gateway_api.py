@@ -11,13 +11,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.events import Note
-from meshkit.base.kubernetes import get_value, kubectl
+from meshkit.base.kubernetes import get_value, kubectl, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.official import gateway_crds
@@ -47,7 +46,7 @@ def exclude_existing_crds(context: Context) -> Federation:
         if found is None or not found.foreign or not _find_problem(dc, version, found):
             return dc
         exclusion = gateway_crds.create_exclusion(version, found.foreign)
-        chosen = replace(dc, values=merge(exclusion, dc.values))
+        chosen = replace(dc, values=merge_values(exclusion, dc.values))
         if chosen == dc or _find_dropped(dc, version, found, chosen.values):
             return dc
         context.observe(Note("using the cluster's CRDs of the Gateway API instead of the chart's", dc.name))
@@ -119,7 +118,7 @@ def _is_own(federation: Federation, dc: Datacenter, crd: Manifest) -> bool:
 
 def _get_crds(dc: Datacenter, version: str, values: Mapping[str, Any]) -> ChartCrds:
     platform = get_platform(dc.platform)
-    return gateway_crds.get_crds(version, merge(platform.values if platform else {}, values))
+    return gateway_crds.get_crds(version, merge_values(platform.values if platform else {}, values))
 
 
 def _find_dropped(dc: Datacenter, version: str, found: _Existing, values: Mapping[str, Any]) -> list[str]:
@@ -130,7 +129,7 @@ def _find_dropped(dc: Datacenter, version: str, found: _Existing, values: Mappin
 def _find_problem(dc: Datacenter, version: str, found: _Existing) -> MeshkitError | None:
     chart = _get_crds(dc, version, dc.values)
     exclusion = gateway_crds.create_exclusion(version, found.foreign)
-    better = merge(dc.values, exclusion)
+    better = merge_values(dc.values, exclusion)
     setting = f"add this to datacenters.{dc.name}.values in mesh.yaml: {json.dumps(exclusion)}"
     if dropped := _find_dropped(dc, version, found, better):
         keep = f"{kubectl(dc.context)} annotate crd {' '.join(dropped)} helm.sh/resource-policy=keep"

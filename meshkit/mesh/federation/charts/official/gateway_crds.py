@@ -10,8 +10,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.mesh.consul.values import Values
 
 GROUP = "gateway.networking.k8s.io"
@@ -78,7 +77,7 @@ def keep_choice(values: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping
     paths = (_EXTERNAL, _NON_STANDARD, _INSTALL, _TCP)
     kept = {path: found for path in paths if (found := get_value(before, path)) is not None}
     is_set = any(get_value(values, path) is not None for path in paths)
-    return values if is_set or not kept else merge(_nest(kept), values)
+    return values if is_set or not kept else merge_values(_nest(kept), values)
 
 
 def _nest(flat: Mapping[str, Any]) -> Values:

@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import UnreachableError
-from meshkit.base.kubernetes import get_latest_start, is_ready
+from meshkit.base.kubernetes import get_latest_start, is_ready, merge_values
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import acl
 from meshkit.mesh.consul.names import (
     CONSUL_OBJECTS,
@@ -120,7 +119,7 @@ def _create_entry(pod: Manifest, model: Manifest) -> Manifest:
         "Address": node["Address"],
         "NodeMeta": node["Meta"],
         "SkipNodeUpdate": True,
-        "Service": merge(service, {"ID": name, "Meta": meta, "Proxy": proxy}),
+        "Service": merge_values(service, {"ID": name, "Meta": meta, "Proxy": proxy}),
     }
 
 

@@ -12,8 +12,8 @@ from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Progress
 from meshkit.base.kubernetes import has_condition, kubectl
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import pods
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters import pod_problems
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.names import CONSUL_OBJECTS, CONTROLLER_LOCK, INJECTOR, SERVERS
 from meshkit.mesh.federation.context import Context
@@ -61,11 +61,13 @@ def wait_for_hooks(context: Context, task: str, datacenter: Datacenter) -> None:
 
     try:
         context.wait(task, datacenter.name, pending, pods={datacenter.name: CONSUL_OBJECTS})
-    except (pods.PodError, DeadlineError):
+    except (pod_problems.PodError, DeadlineError):
         raise
     except MeshkitError as error:
         lines = [line for each in logs.values() for line in each]
-        lines = lines or list(pods.describe_unready_pods(context.kube[datacenter.name], datacenter, CONSUL_OBJECTS))
+        lines = lines or list(
+            pod_problems.describe_unready_pods(context.kube[datacenter.name], datacenter, CONSUL_OBJECTS)
+        )
         error.hint = error.hint or _create_hint(datacenter)
         error.detail = "\n".join((*error.detail.splitlines(), *lines))
         raise
@@ -82,7 +84,7 @@ def _find_unfinished(context: Context, datacenter: Datacenter, logs: dict[str, l
     for job in jobs:
         if job.get("status", {}).get("failed"):
             name = job["metadata"]["name"]
-            lines = list(pods.describe_unready_pods(kube, datacenter, f"job-name={name}"))
+            lines = list(pod_problems.describe_unready_pods(kube, datacenter, f"job-name={name}"))
             logs[name] = lines or logs.get(name, [])
     failed = [job["metadata"]["name"] for job in jobs if has_condition(job, "Failed")]
     if failed and running:

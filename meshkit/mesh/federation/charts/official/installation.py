@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from meshkit.base.errors import ConflictError
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul import names

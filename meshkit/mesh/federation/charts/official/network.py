@@ -16,7 +16,7 @@ from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.pods import PodError
+from meshkit.clusters.pod_problems import PodError
 from meshkit.mesh.federation import new_namespaces
 from meshkit.mesh.federation.charts.official import network_cleanup, network_pods
 from meshkit.mesh.federation.charts.official import network_results as results

@@ -13,9 +13,9 @@ import yaml
 
 from meshkit.base.kubernetes import MANAGED, get_value
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.yaml import loader as yaml_loader
-from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.programs import specs
+from meshkit.base.yaml import yaml_loader
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.programs import pod_specs
 from meshkit.mesh.consul import placement
 from meshkit.mesh.consul.names import CONSUL_RELEASE, INJECTOR_PORT, NETWORK_TEST
 from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
@@ -87,7 +87,7 @@ def create_client(federation: Federation, targets: Sequence[tuple[str, str, str]
 def create_service(listener: Manifest) -> Manifest:
     """Create a Service like the injector's for the listener's existing Job."""
     metadata = {"name": NETWORK_TEST, "namespace": listener["metadata"]["namespace"], "labels": dict(MANAGED)}
-    metadata["ownerReferences"] = [specs.create_owner_reference(listener)]
+    metadata["ownerReferences"] = [pod_specs.create_owner_reference(listener)]
     spec = {"selector": {"component": LISTENER}, "ports": [{"port": 443, "targetPort": INJECTOR_PORT}]}
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
@@ -106,7 +106,7 @@ def create_webhook(namespace: Manifest) -> Manifest:
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}},
         "objectSelector": {"matchLabels": dict(_REQUEST_LABELS)},
     }
-    owners = [specs.create_owner_reference(namespace)]
+    owners = [pod_specs.create_owner_reference(namespace)]
     metadata = {"name": NETWORK_TEST, "labels": dict(MANAGED), "ownerReferences": owners}
     version = "admissionregistration.k8s.io/v1"
     return {"apiVersion": version, "kind": WEBHOOK_KIND, "metadata": metadata, "webhooks": [hook]}
@@ -129,7 +129,7 @@ def _create_job(federation: Federation, datacenter: Datacenter, name: str, secti
     """Create a Job with the servers' image. Its pod is placed like the pods with the values in ``section``."""
     values = get_values(federation, datacenter)
     image = get_value(values, "server.image") or get_value(values, "global.image")
-    container = specs.create_container(
+    container = pod_specs.create_container(
         CONTAINER,
         image=image or chart_images.get_server_image(federation, datacenter),
         imagePullPolicy=get_value(values, "global.imagePullPolicy") or "IfNotPresent",
@@ -137,9 +137,11 @@ def _create_job(federation: Federation, datacenter: Datacenter, name: str, secti
         **fields,
     )
     labels = get_labels(values, section, name)
-    template = specs.create_template(
+    template = pod_specs.create_template(
         [container],
-        user=specs.ASSIGNED_USER if get_value(values, "global.openshift.enabled") else specs.User(uid=SERVER_USER),
+        user=pod_specs.ASSIGNED_USER
+        if get_value(values, "global.openshift.enabled")
+        else pod_specs.User(uid=SERVER_USER),
         labels=labels,
         volumes=[{"name": "tmp", "emptyDir": {}}],
         restartPolicy="Never",
@@ -150,7 +152,9 @@ def _create_job(federation: Federation, datacenter: Datacenter, name: str, secti
         **placement.get_placement(datacenter, section).to_spec(),
     )
     namespace = datacenter.namespace
-    return specs.create_job(name, template, namespace=namespace, deadline_s=DEADLINE_S, kept_s=KEPT_S, labels=labels)
+    return pod_specs.create_job(
+        name, template, namespace=namespace, deadline_s=DEADLINE_S, kept_s=KEPT_S, labels=labels
+    )
 
 
 def _get_affinity(values: Mapping[str, Any], section: str) -> Manifest:

@@ -10,8 +10,8 @@ from meshkit.base.events import Note, Progress
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.pods import PodError
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.pod_problems import PodError
 from meshkit.mesh.consul.names import INJECTOR_PORT
 from meshkit.mesh.federation.charts.official import network_cleanup
 from meshkit.mesh.federation.charts.official import network_objects as objects

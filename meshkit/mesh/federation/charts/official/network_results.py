@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.mesh.consul.names import INJECTOR_PORT
 from meshkit.mesh.federation.charts.official.network_objects import WEBHOOK

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from meshkit.base.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.events import Note, Progress
-from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul.names import (
     CONSUL_OBJECTS,
     CONSUL_RELEASE,

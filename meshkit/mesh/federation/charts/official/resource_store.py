@@ -25,7 +25,7 @@ from collections.abc import Callable, Mapping
 
 from meshkit.base.errors import ConflictError, DeadlineError, MeshkitError, NotFoundError
 from meshkit.base.kubernetes import MANAGED, get_condition, kubectl
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.config_entries import OWNED, describe
 from meshkit.mesh.consul.names import INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import controller, resources

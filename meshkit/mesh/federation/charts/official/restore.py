@@ -16,10 +16,10 @@ from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import MANAGED, get_latest_start, has_condition, kubectl
 from meshkit.base.model.changes import Change
-from meshkit.base.model.clocks import MAX_SKEW_S
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.steps import Step
+from meshkit.base.model.federation_state import MAX_SKEW_S
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul.names import CONSUL_OBJECTS, ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation.manifests import create_object
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.consul.acl import SERVER_DESCRIPTION
 from meshkit.mesh.federation import server_reload
 from meshkit.mesh.federation.context import Context

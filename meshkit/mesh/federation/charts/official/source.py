@@ -12,7 +12,7 @@ from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.base.helm import Helm
+from meshkit.clusters.backends.client_protocols import Helm
 from meshkit.deploy import chart_files
 from meshkit.deploy.helm_releases import compute_digest
 from meshkit.mesh.consul.names import CONSUL_CHART

@@ -19,7 +19,7 @@ from meshkit.base.events import Note, Progress
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation.charts.official import custom_resources, removal
 from meshkit.mesh.federation.charts.official.custom_resources import Crd

@@ -6,12 +6,11 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.platforms.catalog import get_platform
-from meshkit.clusters.backends.base.kube import Manifest, Ref
-from meshkit.clusters.programs import specs
+from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.programs import pod_specs
 from meshkit.mesh.consul import images, placement
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, SERVER_API, SERVER_SETTINGS
 from meshkit.mesh.consul.values import Values, create_common_values, refer_to_token
@@ -43,9 +42,9 @@ def create_values(federation: Federation, datacenter: Datacenter, addresses: Map
     """Return the values for the Consul release. ``addresses`` are the gateways' public addresses by datacenter."""
     own = _create_own_values(federation, datacenter)
     if platform := get_platform(datacenter.platform):
-        own = merge(platform.values, own)
-    own = merge(own, placement.create_values(PLACED_PARTS))
-    merged = merge(merge(create_common_values(federation, datacenter, addresses), own), datacenter.values)
+        own = merge_values(platform.values, own)
+    own = merge_values(own, placement.create_values(PLACED_PARTS))
+    merged = merge_values(merge_values(create_common_values(federation, datacenter, addresses), own), datacenter.values)
     if isinstance(merged["server"], Mapping):
         # Merge these strings and lists, because the user's would replace meshkit's.
         ours = {
@@ -53,7 +52,7 @@ def create_values(federation: Federation, datacenter: Datacenter, addresses: Map
             "extraVolumes": _extra_volumes(merged["server"]["extraVolumes"]),
             "extraContainers": _extra_containers(federation, datacenter, merged),
         }
-        merged["server"] = merge(merged["server"], ours)
+        merged["server"] = merge_values(merged["server"], ours)
     if isinstance(injector := merged["connectInject"], Mapping):
         merged["connectInject"] = {
             **injector,
@@ -117,8 +116,8 @@ def _create_own_values(federation: Federation, datacenter: Datacenter) -> Values
         values["global"] = {"acls": acls}
     else:
         values["global"] = {"federation": {"k8sAuthMethodHost": datacenter.api_server}}
-    values = merge(merge(values, _without_cpu_limits()), _allow_drains(datacenter))
-    return merge(values, chart_images.create_image_values(federation, datacenter))
+    values = merge_values(merge_values(values, _without_cpu_limits()), _allow_drains(datacenter))
+    return merge_values(values, chart_images.create_image_values(federation, datacenter))
 
 
 def _count_injectors(datacenter: Datacenter) -> int:
@@ -231,10 +230,10 @@ def create_shutdown_delay(image: str, *, user: int | None) -> dict[str, Any]:
     datacenters use the connections for 15 more minutes and repeatedly mark the new server as failed. The light chart
     has the same container. ``user`` is the user ID, or None if the platform assigns one.
     """
-    return specs.create_container(
+    return pod_specs.create_container(
         SHUTDOWN_DELAY,
         image=image,
         command=["/bin/sh", "-c", _DELAY_SCRIPT],
-        user=specs.User(uid=user),
+        user=pod_specs.User(uid=user),
         resources={"requests": {"cpu": "1m", "memory": "4Mi"}, "limits": {"memory": "32Mi"}},
     )

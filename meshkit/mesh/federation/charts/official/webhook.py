@@ -11,7 +11,7 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import parse_version
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul.names import INJECTOR
 from meshkit.mesh.federation import components, markers

@@ -6,10 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.pod.consul import ConsulClient
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.gateways import Address, format_addresses, parse_addresses
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod.keeper_addresses import Address, format_addresses, parse_addresses
+from meshkit.base.pod.log import ProgramError
+from meshkit.base.pod.pod_consul import ConsulClient
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.mesh.consul.capabilities import UNLIMITED_XDS_STREAMS
 from meshkit.mesh.consul.names import GATEWAY
 

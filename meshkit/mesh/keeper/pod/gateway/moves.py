@@ -13,10 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 
-from meshkit.base.pod import gateways
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.gateways import Address
-from meshkit.base.pod.log import log_event
+from meshkit.base.pod import keeper_addresses
+from meshkit.base.pod.keeper_addresses import Address
+from meshkit.base.pod.log import ProgramError, log_event
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul.names import GATEWAY
 from meshkit.mesh.keeper.pod.gateway.catalog import GatewayCatalog, Move
@@ -52,8 +51,8 @@ class MoveAnnouncement:
         current = others.pop(primary, None)
         if current is None:
             return
-        stored = self.objects.read_data(gateways.CONFIG_MAP)
-        self._confirmed = self._confirmed or gateways.parse_addresses(stored.get(CONFIRMED, ""))
+        stored = self.objects.read_data(keeper_addresses.CONFIG_MAP)
+        self._confirmed = self._confirmed or keeper_addresses.parse_addresses(stored.get(CONFIRMED, ""))
         has_moved = bool(stored.get(MOVED))
         announce = partial(self._announce, current, has_moved=has_moved)
         with ThreadPoolExecutor(THREADS) as pool:
@@ -64,7 +63,7 @@ class MoveAnnouncement:
             "Whether a secondary has not confirmed the new address of the primary's mesh gateway.",
             [((("dst_cluster", name),), int(is_pending)) for name, is_pending in results.items()],
         )
-        confirmed = gateways.format_addresses(self._confirmed) if has_moved else ""
+        confirmed = keeper_addresses.format_addresses(self._confirmed) if has_moved else ""
         if confirmed != stored.get(CONFIRMED, ""):
             self.objects.store(CONFIRMED, confirmed)
 
@@ -111,12 +110,14 @@ class AddressList:
 
     def run(self) -> Iterator[MetricFamily]:
         """Update the addresses. Keep those that Consul lacks, because servers without data need the primary's."""
-        self._known = self._known or gateways.get_addresses(self.objects.find("configmaps", gateways.CONFIG_MAP))
+        self._known = self._known or keeper_addresses.get_addresses(
+            self.objects.find("configmaps", keeper_addresses.CONFIG_MAP)
+        )
         try:
             is_moving = self._read_addresses()
         finally:
             self._update_relay()
-            self.objects.store(gateways.KEY, gateways.format_addresses(self._known))
+            self.objects.store(keeper_addresses.KEY, keeper_addresses.format_addresses(self._known))
         if is_moving:  # each attempt picks the old address or the relay at random
             self.catalog.prompt_connection(self.primary)
         yield from ()

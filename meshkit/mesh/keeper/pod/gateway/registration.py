@@ -9,9 +9,9 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from meshkit.base.pod import gateways
-from meshkit.base.pod.kubernetes import Object
+from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.log import log_event
+from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.mesh.keeper.pod.gateway.catalog import GatewayCatalog
@@ -56,10 +56,10 @@ class GatewayRegistration:
 
     def _find_host(self, configured: str) -> str:
         """Return the load balancer's host, or the last one while it has none that the mesh may use."""
-        old, _, new = self.objects.read_data(gateways.CONFIG_MAP).get(MOVED, "").strip().partition(" ")
+        old, _, new = self.objects.read_data(keeper_addresses.CONFIG_MAP).get(MOVED, "").strip().partition(" ")
         last = new if old == configured and new else configured
         service = self.objects.find("services", GATEWAY_SERVICE)
-        host = gateways.choose_host(service, last)
+        host = keeper_addresses.choose_host(service, last)
         return last if host in ("", last) or is_wrongly_public(service, host) else host
 
 

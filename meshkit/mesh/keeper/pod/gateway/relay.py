@@ -14,7 +14,7 @@ from contextlib import suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 from typing import Any
 
-from meshkit.base.pod.gateways import Address
+from meshkit.base.pod.keeper_addresses import Address
 
 PORT = 8443
 CONNECT_S = 5.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from meshkit.base.pod import gateways
+from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.mesh.keeper.pod.objects import ClusterObjects
@@ -23,9 +23,12 @@ class GatewayStatus:
     def run(self) -> Iterator[MetricFamily]:
         """Yield the missing objects, and whether the other datacenters have an old address."""
         service = self.objects.find("services", GATEWAY_SERVICE)
-        stored = self.objects.find("configmaps", gateways.CONFIG_MAP)
-        host = gateways.choose_host(service) if self.settings.follows_service else ""
-        found: dict[str, object] = {f"Service {GATEWAY_SERVICE}": service, f"ConfigMap {gateways.CONFIG_MAP}": stored}
+        stored = self.objects.find("configmaps", keeper_addresses.CONFIG_MAP)
+        host = keeper_addresses.choose_host(service) if self.settings.follows_service else ""
+        found: dict[str, object] = {
+            f"Service {GATEWAY_SERVICE}": service,
+            f"ConfigMap {keeper_addresses.CONFIG_MAP}": stored,
+        }
         if self.settings.follows_service and service:
             found[f"address of Service {GATEWAY_SERVICE}"] = host
         if self.settings.registers_gateway:
@@ -38,11 +41,11 @@ class GatewayStatus:
             [((("object", name),), int(not value)) for name, value in found.items()],
         )
         # A secondary's own address in the list comes from the primary, so it changes only if the primary has got it.
-        listed = gateways.get_addresses(stored).get(self.settings.datacenter)
+        listed = keeper_addresses.get_addresses(stored).get(self.settings.datacenter)
         if host and listed:
             yield MetricFamily(
                 "meshkit_gateway_address_outdated",
                 "gauge",
                 "Whether Consul advertises another address than that of the mesh gateway's load balancer.",
-                [((), int(listed.host not in gateways.list_hosts(service)))],
+                [((), int(listed.host not in keeper_addresses.list_hosts(service)))],
             )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fakes.shop import Shop
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.mesh.collect import clusters
 from meshkit.mesh.consul.envoy import has_envoy
 

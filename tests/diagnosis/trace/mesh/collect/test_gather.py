@@ -19,11 +19,10 @@ from fakes.clock import START
 from fakes.servers import CertificateFiles, kubeconfig, raw_server
 from fakes.shop import LISTENERS, NEAR, ROUTE, SOCKETS, Shop
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.base.model.clocks import MAX_SKEW_S
+from meshkit.base.model.federation_state import MAX_SKEW_S
 from meshkit.clusters.backends import kube_requests
-from meshkit.clusters.backends.base.consul import Consul
-from meshkit.clusters.backends.base.kube import Ref, Reply
-from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.backends.client_protocols import Consul, Ref, Reply
+from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.collect import gather, measure, proxies, servers

@@ -6,14 +6,14 @@ import pytest
 
 from fakes.fleet import create_session
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.programs import libraries
+from meshkit.clusters.programs import pod_program
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.diagnosis.trace.plain.collect.access import open_access
 
 
 def test_damaged_installation_fails_before_pod_changes(monkeypatch, tmp_path):
-    monkeypatch.setattr(libraries, "PATH", tmp_path / "libraries.zip")
+    monkeypatch.setattr(pod_program, "LIBRARIES_PATH", tmp_path / "libraries.zip")
     monkeypatch.setattr(agent, "PROGRAM", replace(agent.PROGRAM))
     session = create_session("a")
     pod = {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"containers": [{"name": "main"}]}, "status": {}}
@@ -24,4 +24,4 @@ def test_damaged_installation_fails_before_pod_changes(monkeypatch, tmp_path):
     ):
         pass
 
-    assert raised.value.hint == libraries.INSTALL_HINT
+    assert raised.value.hint == pod_program.INSTALL_HINT

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.collect.http_proxy import find_denied_proxy
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

@@ -11,7 +11,7 @@ import pytest
 from fakes.kube import FakeCluster
 from fakes.plain_cluster import put_pod, put_service
 from fakes.plain_evidence import DROPPED, GOOD, NOW, create
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.diagnosis.trace.plain.collect.backends import read_backend
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

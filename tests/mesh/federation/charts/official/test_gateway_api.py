@@ -11,8 +11,8 @@ import pytest
 from fakes.controller import HELM
 from fakes.definitions import definition
 from fakes.federation import FakeFederation, officially
-from meshkit.base.config.helm_values import merge as merge_values
 from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import merge_values
 from meshkit.mesh.federation.charts.official import gateway_api
 from meshkit.mesh.federation.charts.official.gateway_crds import GROUP, KINDS
 from meshkit.mesh.federation.desired import defaults, differences, merge

@@ -10,7 +10,7 @@ import pytest
 from fakes.federation import FakeFederation, officially
 from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import hooks
 from meshkit.mesh.federation.context import Context

@@ -14,7 +14,7 @@ from fakes.federation import FakeFederation, described, officially
 from fakes.network import DROPPED, REACHED, REFUSED, TIMED_OUT
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import lock, runner
 from meshkit.mesh.federation.charts.official import controller, network, network_objects, network_pods
 from meshkit.mesh.federation.charts.official.network_objects import CLIENT, LISTENER

@@ -17,8 +17,8 @@ from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Note
-from meshkit.base.model.deletions import PROTECTED_KINDS, RELEASE
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.base.model.changes import PROTECTED_KINDS, RELEASE
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import removal, resources

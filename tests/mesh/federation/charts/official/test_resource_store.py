@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.kubernetes import get_condition
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import compare_and_set

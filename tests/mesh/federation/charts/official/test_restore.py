@@ -18,7 +18,7 @@ from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster, Rollout
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.mesh.federation import lock, runner

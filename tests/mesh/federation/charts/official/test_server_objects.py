@@ -7,7 +7,7 @@ import json
 import pytest
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.charts.official import server_objects
 
 

@@ -13,7 +13,7 @@ from fakes.federation import FakeFederation, officially
 from fakes.kube import FakeCluster
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Note
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.steps import preflight
 
 OTHER = {"meta.helm.sh/release-name": "theirs", "meta.helm.sh/release-namespace": "mesh"}

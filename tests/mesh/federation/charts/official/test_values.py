@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
-from meshkit.base.config.helm_values import merge
+from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation.charts.official import keys
@@ -181,9 +181,9 @@ def test_servers_have_shutdown_delay_container(values: dict[str, Any], image: st
     (ours,) = rendered(primary, federation)["server"]["extraContainers"]
     assert (ours["name"], ours["image"], ours["securityContext"]["runAsUser"]) == ("shutdown-delay", image, 100)
 
-    beside = replace(primary, values=merge(values, {"server": {"extraContainers": [theirs, ours]}}))
+    beside = replace(primary, values=merge_values(values, {"server": {"extraContainers": [theirs, ours]}}))
     assert rendered(beside, federation)["server"]["extraContainers"] == [theirs, ours]
-    openshift = replace(primary, values=merge(values, {"global": {"openshift": {"enabled": True}}}))
+    openshift = replace(primary, values=merge_values(values, {"global": {"openshift": {"enabled": True}}}))
     assert "runAsUser" not in rendered(openshift, federation)["server"]["extraContainers"][0]["securityContext"]
 
 

@@ -9,8 +9,8 @@ from typing import Any
 
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, is_address
-from meshkit.base.platforms.catalog import get_catalog
-from meshkit.base.yaml import loader
+from meshkit.base.platforms.platform_catalog import get_catalog
+from meshkit.base.yaml import yaml_loader
 from meshkit.deploy.rendered_objects import LIMITS
 
 SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
@@ -50,8 +50,8 @@ def describe(datacenter: Datacenter) -> str:
 
 def _parse(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
     """Return a value of the gateway's Service. The chart takes these as YAML in a string."""
-    with suppress(loader.YamlError):
-        found = loader.load(str(get_value(values, f"meshGateway.service.{key}") or "{}").encode(), LIMITS)
+    with suppress(yaml_loader.YamlError):
+        found = yaml_loader.load(str(get_value(values, f"meshGateway.service.{key}") or "{}").encode(), LIMITS)
         if isinstance(found, Mapping):
             return found
     return {}

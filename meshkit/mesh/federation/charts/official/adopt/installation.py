@@ -13,8 +13,7 @@ from typing import Any, Literal, TypeVar
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value, secret_text
 from meshkit.base.model.changes import ComparedFact
-from meshkit.clusters.backends.base.helm import Helm, InstalledChart
-from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Helm, InstalledChart, Kube, Manifest, Ref
 from meshkit.mesh.consul import images
 from meshkit.mesh.consul.names import SERVER_SELECTOR
 from meshkit.mesh.federation import markers

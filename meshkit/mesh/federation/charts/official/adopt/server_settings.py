@@ -10,9 +10,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value, secret_text
-from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.base.kubernetes import get_value, merge_values, secret_text
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul.values import Values
 
 PRIMARY_KEYS = ("primary_datacenter", "acl_datacenter")
@@ -47,7 +46,7 @@ def render_extra_config(kube: Kube, namespace: str, prefix: str, values: Mapping
     found = kube.get(Ref("ConfigMap", f"{prefix}-server-tmp-extra-config", namespace))
     text = (get_value(found, "data") or {}).get("extra-from-values.json")
     # Helm would take the braces of Consul's own address templates for another template.
-    return merge(values, {"server": {"extraConfig": text}}) if text and "{{" not in text else values
+    return merge_values(values, {"server": {"extraConfig": text}}) if text and "{{" not in text else values
 
 
 def read_volumes(kube: Kube, namespace: str, values: Mapping[str, Any]) -> dict[str, Values]:

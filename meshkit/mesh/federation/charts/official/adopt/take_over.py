@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.base.config.helm_values import merge
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import OFFICIAL_CHART, Datacenter, Federation
 from meshkit.mesh.consul.values import Values
 from meshkit.mesh.federation.charts.official.adopt import gateway_restrictions, validation
@@ -75,7 +74,7 @@ def create_federation(found: Sequence[Installation], name: str, primary: str, so
             servers=one.servers,
             gateways=int(get_value(one.values, "meshGateway.replicas") or 1),
             api_server=str(get_value(one.values, "global.federation.k8sAuthMethodHost") or ""),
-            values=merge(_select_chart_defaults(one), select_user_values(one.values, version).values),
+            values=merge_values(_select_chart_defaults(one), select_user_values(one.values, version).values),
             **gateway_restrictions.read(one.values),
         )
         for one in found

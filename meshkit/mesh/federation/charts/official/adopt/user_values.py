@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.config.helm_values import merge
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.mesh.consul.values import Values
 from meshkit.mesh.federation.charts.official import keys
 from meshkit.mesh.federation.charts.official.adopt import server_settings
@@ -84,7 +83,7 @@ def _remove_federation_settings(values: Values) -> tuple[Values, list[str]]:
     found = [key for key in server_settings.FEDERATION_KEYS if key in settings]
     if found or not text.lstrip().startswith("{"):
         kept = {key: value for key, value in settings.items() if key not in found}
-        values = merge(values, {"server": {"extraConfig": json.dumps(kept)}})
+        values = merge_values(values, {"server": {"extraConfig": json.dumps(kept)}})
     return values, found
 
 

@@ -7,7 +7,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from meshkit.base.config.names import LEGAL_NAME
+from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.mesh.consul import upgrades

@@ -10,7 +10,7 @@ import pytest
 from fakes.federation import FakeFederation
 from fakes.installations import Made, install, secret, values
 from meshkit.base.errors import MeshkitError
-from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.charts.official.adopt import installation, take_over, validation
 from meshkit.mesh.federation.charts.official.adopt.installation import Installation
 from meshkit.mesh.federation.charts.official.adopt.take_over import ChartOptions

@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from fakes.installations import Made, values
-from meshkit.base.config.helm_values import merge
-from meshkit.clusters.backends.base.helm import InstalledChart
+from meshkit.base.kubernetes import merge_values
+from meshkit.clusters.backends.client_protocols import InstalledChart
 from meshkit.mesh.federation.charts.official.adopt import installation, validation
 from meshkit.mesh.federation.charts.official.adopt.installation import ClusterSecrets, Installation
 from meshkit.mesh.federation.markers import Marker
@@ -43,7 +43,7 @@ Change = Callable[[Installation], Installation]
 
 
 def with_values(**more: Any) -> Change:
-    return lambda one: replace(one, values=merge(one.values, more))
+    return lambda one: replace(one, values=merge_values(one.values, more))
 
 
 def with_secrets(**more: Any) -> Change:

@@ -1,1 +1,0 @@
-"""Call Consul's HTTP API through python-consul2."""
