@@ -15,7 +15,7 @@ from typing import Any
 from lab_clusters import LONGEST_S, Lab, pod, service, web
 
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul.images import PYTHON
+from meshkit.mesh.consul.mesh_images import PYTHON
 from meshkit.mesh.federation.charts.official import pod_webhook
 
 ATTEMPTS = ("create_pod", "resolve_name", "call_service")

@@ -31,7 +31,7 @@ from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
-from meshkit.mesh.consul import images, versions
+from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.consul.capabilities import CAPABILITIES
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml import schema
@@ -143,7 +143,7 @@ def _render_envoy_series(_: str) -> str:
     lines += ["", "| Vulnerability | Effect | Fixed in |", "|---|---|---|"]
     for each in versions.ENVOY_VULNERABILITIES:
         lines.append(f"| {each.id} | {_capitalize(each.effect)} | {', '.join(each.fixed_in)} |")
-    return "\n".join([f"The proxies of exposures get `{images.PROXY_ENVOY}`.", "", *lines]) + "\n"
+    return "\n".join([f"The proxies of exposures get `{mesh_images.PROXY_ENVOY}`.", "", *lines]) + "\n"
 
 
 def _render_errors(_: str) -> str:

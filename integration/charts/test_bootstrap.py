@@ -19,7 +19,7 @@ from ports import reserve_port
 
 from charts import rendering
 from meshkit.lab import images, toolchain
-from meshkit.mesh.consul import envoy, metrics
+from meshkit.mesh.consul import common_values, envoy_admin
 
 pytestmark = pytest.mark.lab  # for its Consul
 
@@ -46,7 +46,7 @@ class Pod:
         self.ports |= {8501: server.ports["https"], 8503: server.ports["grpc"]}
         spec = rendering.find(manifests, "Deployment", name)["spec"]["template"]["spec"]
         self._init = spec["initContainers"][0]
-        (self._envoy,) = (each for each in spec["containers"] if each["name"] in envoy.CONTAINERS)
+        (self._envoy,) = (each for each in spec["containers"] if each["name"] in envoy_admin.CONTAINERS)
         files = {f"config/{key}": text for key, text in rendering.find(manifests, "ConfigMap", name)["data"].items()}
         files |= {"secrets/token/value": TOKEN, "consul/tls/ca/ca.crt": server.ca_file.read_text()}
         for path, text in files.items():
@@ -102,7 +102,9 @@ def server(tmp_path_factory):
 
 
 def create_gateway(folder, server, image=images.ENVOY):
-    values = rendering.with_value(metrics.enable(rendering.meshkit_values("consul")), "global.imageEnvoy", image)
+    values = rendering.with_value(
+        common_values.enable_metrics(rendering.meshkit_values("consul")), "global.imageEnvoy", image
+    )
     pod = Pod(folder, server, rendering.render("consul", values), "consul-mesh-gateway")
     pod.initialize()
     return pod
@@ -151,7 +153,7 @@ def test_connection_passes_gateway_and_sidecar(tmp_path, server, image):
         for pod in (gateway, sidecar):
             assert pod.count("update_rejected") == 0
             assert pod.ask_like_kubelet("/config_dump") == 404
-            assert envoy.parse_token(pod.get(19000, envoy.BOOTSTRAP)[1]) == TOKEN
+            assert envoy_admin.parse_token(pod.get(19000, envoy_admin.BOOTSTRAP)[1]) == TOKEN
         page = gateway.get(20200, "/metrics")[1]
 
     (labels,) = re.findall(rf"(?m)^envoy_cluster_upstream_cx_overflow{{(.*{PROBE}.*)}}", page)

@@ -22,7 +22,7 @@ from linux_only import require_programs
 from meshkit.base.kubernetes import merge_values
 from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul import envoy, gateway_refusals
+from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.config_entries import GATEWAY_LIMITS
 from meshkit.mesh.federation.install import load_balancer
 
@@ -54,12 +54,12 @@ class Gateway:
             return response.read().decode()
 
     def count_connections(self):
-        counters = envoy.parse_counters(self.read(envoy.STATS))
+        counters = envoy_admin.parse_counters(self.read(envoy_admin.STATS))
         return {name: counters[f"cluster.{name}.upstream_cx_total"] for name in ROUTES.values()}
 
     def describe_refusals(self):
-        counters = envoy.parse_counters(self.read(gateway_refusals.STATS))
-        return list(gateway_refusals.describe(counters, json.loads(self.read(envoy.CLUSTERS))))
+        counters = envoy_admin.parse_counters(self.read(envoy_admin.REFUSAL_STATS))
+        return list(envoy_admin.describe_refusals(counters, json.loads(self.read(envoy_admin.CLUSTERS))))
 
     def connect(self, sni):
         """Return a connection that has sent a ClientHello."""
@@ -153,7 +153,9 @@ def send_and_finish(sender, data):
 
 
 def count_pauses(gateway):
-    return sum(envoy.parse_counters(gateway.read("/stats?format=json&filter=flow_control_paused_reading")).values())
+    return sum(
+        envoy_admin.parse_counters(gateway.read("/stats?format=json&filter=flow_control_paused_reading")).values()
+    )
 
 
 def has_keepalive(peer):
@@ -193,9 +195,9 @@ def test_script_for_old_consul_raises_only_default_limits(gateway, tmp_path):
     require_programs("curl")
 
     def read_limits():
-        statuses = json.loads(gateway.read(envoy.CLUSTERS))["cluster_statuses"]
+        statuses = json.loads(gateway.read(envoy_admin.CLUSTERS))["cluster_statuses"]
         keys = ("max_connections", "max_pending_requests")
-        return {each["name"]: [envoy.get_limit(each, key) for key in keys] for each in statuses}
+        return {each["name"]: [envoy_admin.get_limit(each, key) for key in keys] for each in statuses}
 
     gateway.read(f"/runtime_modify?circuit_breakers.{WEB}.default.max_connections=7", b"")
     wanted = {name: list(GATEWAY_LIMITS.values()) for name in ROUTES.values()}

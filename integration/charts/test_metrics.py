@@ -20,7 +20,7 @@ from ports import reserve_port
 
 from charts.rendering import Manifest, Values, find, get_error, meshkit_values, render, with_value
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul import metrics
+from meshkit.mesh.consul import common_values
 
 GATEWAY = ("Deployment", "consul-mesh-gateway")
 SERVER = ("StatefulSet", "consul-server")
@@ -36,7 +36,7 @@ OTHER_REQUESTS = (
 
 
 def enable(**settings: object) -> Values:
-    return with_value(metrics.enable(meshkit_values("consul")), "global.metrics", settings)
+    return with_value(common_values.enable_metrics(meshkit_values("consul")), "global.metrics", settings)
 
 
 def render_pod(values: Values, workload: tuple[str, str]) -> Manifest:

@@ -11,7 +11,7 @@ import yaml
 
 from charts.rendering import CHARTS, Values, find, get_error, meshkit_values, render, with_value, workloads
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.mesh.consul import metrics
+from meshkit.mesh.consul import common_values
 
 SWITCHES = ("serviceMonitor", "prometheusRule", "dashboard")
 
@@ -65,7 +65,7 @@ def test_only_proxies_and_keeper_have_pod_monitors_by_default() -> None:
 def test_pod_monitor_leads_to_metrics_port_of_light_chart(name: str) -> None:
     values = with_value(monitored(), f"monitoring.consul.{name}", value=True)
     spec = find(render("mesh-probe", values), "PodMonitor", f"mesh-probe-{name}")["spec"]
-    pods = workloads(render("consul", metrics.enable(meshkit_values("consul"))))
+    pods = workloads(render("consul", common_values.enable_metrics(meshkit_values("consul"))))
 
     (pod,) = (each for _, labels, each in pods if spec["selector"]["matchLabels"].items() <= labels.items())
     ports = {port["name"]: port["containerPort"] for each in pod["containers"] for port in each.get("ports", ())}

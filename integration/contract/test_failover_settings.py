@@ -14,7 +14,7 @@ from ports import reserve_port
 
 from meshkit.base.kubernetes import merge_values
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul import failover
+from meshkit.mesh.consul import failover_entries
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
 
 
@@ -62,7 +62,7 @@ def create_target(name, port, services):
         "common_lb_config": {"healthy_panic_threshold": {}},
         "load_assignment": {"cluster_name": name, "endpoints": [{"lb_endpoints": hosts}]},
     }
-    for extension in failover.with_services(None, services, renews=True)["EnvoyExtensions"]:
+    for extension in failover_entries.with_services(None, services, renews=True)["EnvoyExtensions"]:
         for patch in extension["Arguments"]["Patches"]:
             value = patch["Value"]
             for key in reversed(patch["Path"].strip("/").split("/")):

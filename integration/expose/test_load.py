@@ -13,8 +13,8 @@ from kubernetes.utils.quantity import parse_quantity
 from lab_clusters import pod
 
 from meshkit.lab import images, toolchain
-from meshkit.mesh.consul.envoy import GATEWAY_LISTENER
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.envoy_admin import GATEWAY_LISTENER
 
 pytestmark = pytest.mark.lab
 

@@ -15,7 +15,7 @@ from meshkit.base.events import ignore
 from meshkit.mesh.federation import connections, server_reload
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import certificates
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 
 VALIDITY = timedelta(seconds=5)
 """Lifetime of a certificate that expires during a test. Servers load the certificate even after that time."""
@@ -59,9 +59,9 @@ def expire_certificate(monkeypatch: pytest.MonkeyPatch) -> Callable[[Mesh, str],
         assert identity
         (chosen,) = (dc for dc in identity.federation.datacenters if dc.name == datacenter)
         with connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
-            load = profiles.load
+            load = certs.load_profile
             with monkeypatch.context() as patch:
-                patch.setattr(profiles, "load", lambda name: replace(load(name), validity=VALIDITY, future=0))
+                patch.setattr(certs, "load_profile", lambda name: replace(load(name), validity=VALIDITY, future=0))
                 end = certificates.read_time(context) + VALIDITY
                 certificates.replace_certificate(context, chosen, end - VALIDITY)
             server_reload.reload_servers(context, "test", chosen)

@@ -29,9 +29,9 @@ from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
-from meshkit.mesh.pki.material import GossipKey
+from meshkit.mesh.pki.secret_types import GossipKey
 
 pytestmark = pytest.mark.lab
 
@@ -92,8 +92,8 @@ def write(folder: Path, token: str, ports: dict[str, int]) -> None:
     The certificates are created as in a federation.
     """
     now = datetime.now(UTC)
-    authority = Authority.create(profiles.load("ca"), "containers", now)
-    profile = profiles.load("server")
+    authority = Authority.create(certs.load_profile("ca"), "containers", now)
+    profile = certs.load_profile("server")
     sans = profile.sans(datacenter=DATACENTER, namespace="consul")
     certificate, key = authority.issue(profile, sans, f"server.{DATACENTER}.consul", now)
     folder.chmod(0o755)  # the image has another user

@@ -13,7 +13,7 @@ import yaml
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from lab_clusters import CONSUL_IMAGE
 
-from meshkit.mesh.consul.names import NETWORK_TEST
+from meshkit.mesh.consul.consul_names import NETWORK_TEST
 from meshkit.mesh.federation.charts.official.network_objects import LISTENER, WEBHOOK_KIND
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.preflight import admission

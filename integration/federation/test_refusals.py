@@ -20,7 +20,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.lab import command
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 
 pytestmark = pytest.mark.lab
 
@@ -131,7 +131,7 @@ def test_cluster_of_other_federation_is_reported(other_machine: Mesh, monkeypatc
     first, second = other_machine.names
     state = State("mesh")
     state.save_identity(Federation("mesh", (Datacenter(first, first, primary=True), Datacenter(second, second))), 1)
-    state.ensure_authority(profiles.load("ca"), datetime.now(UTC))
+    state.ensure_authority(certs.load_profile("ca"), datetime.now(UTC))
     state.ensure_secrets()
 
     said = get_refusal(other_machine)

@@ -14,8 +14,8 @@ from expose.apps import SERVING, Store
 from meshkit.base.kubernetes import is_ready, secret_text
 from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.mesh.consul.names import FUTURE_CERTS, HTTPS_PORT, SERVER_CERT, SERVER_SELECTOR
-from meshkit.mesh.pki.series import Series
+from meshkit.mesh.consul.consul_names import FUTURE_CERTS, HTTPS_PORT, SERVER_CERT, SERVER_SELECTOR
+from meshkit.mesh.pki.authority import Series
 from meshkit.services.expose.pod import proxy_names
 from meshkit.services.expose.pod.proxy_names import MESH_PORT
 

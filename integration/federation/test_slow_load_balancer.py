@@ -15,7 +15,7 @@ from federation.mesh import NAME, NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 
 from meshkit.base.events import Event, Note
 from meshkit.lab import toolchain
-from meshkit.mesh.consul.names import GATEWAY, probe_service
+from meshkit.mesh.consul.consul_names import GATEWAY, probe_service
 from meshkit.mesh.federation import components, connections
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.state.state_directory import State

@@ -7,7 +7,7 @@ from typing import Any
 
 from hashicorp.pair import PRIMARY, SECONDARY, Official, wait_for
 
-from meshkit.mesh.consul.images import PYTHON
+from meshkit.mesh.consul.mesh_images import PYTHON
 
 NAMESPACE = "shop"
 CLIENT, WEB = "client", "web"

@@ -14,9 +14,9 @@ from typing import Any
 
 from hashicorp.pair import DATACENTERS, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
-from meshkit.mesh.pki.material import GossipKey, Token
+from meshkit.mesh.pki.secret_types import GossipKey, Token
 
 RELEASE, GATEWAY, PORT = "consul", "consul-mesh-gateway", 443
 CA, GOSSIP, SERVER, BOOTSTRAP, REPLICATION = "mk-ca", "mk-gossip", "mk-server", "mk-bootstrap", "mk-replication"
@@ -35,7 +35,7 @@ ADDRESS = "jsonpath={.status.loadBalancer.ingress[0]}"
 
 def authority() -> Authority:
     """Create a CA whose key is in no cluster."""
-    return Authority.create(profiles.load("ca"), "by-hand", datetime.now(UTC))
+    return Authority.create(certs.load_profile("ca"), "by-hand", datetime.now(UTC))
 
 
 def federate(official: Official, ca: Authority, port: int = PORT) -> float:
@@ -55,7 +55,7 @@ def prepare(official: Official, ca: Authority, port: int) -> None:
     """Create the namespaces, secrets and the gateways' Services."""
     shared = {GOSSIP: {"key": GossipKey.create().reveal()}, REPLICATION: {"token": Token.create().reveal()}}
     bootstrap = {BOOTSTRAP: {"token": Token.create().reveal()}}
-    profile = profiles.load("server")
+    profile = certs.load_profile("server")
     for dc, context in official.contexts.items():
         sans = profile.sans(datacenter=dc, namespace=NAMESPACE)
         certificate, key = ca.issue(profile, sans, f"server.{dc}.consul", datetime.now(UTC))

@@ -14,7 +14,7 @@ import pytest
 from hashicorp.given import WITHOUT_IMAGES
 from hashicorp.pair import Official, wait_for
 
-from meshkit.mesh.consul.images import ENVOY, PYTHON
+from meshkit.mesh.consul.mesh_images import ENVOY, PYTHON
 
 NAMESPACE = "official-images"
 PULLED_S = 600.0

@@ -21,7 +21,7 @@ from lab_clusters import Lab
 from meshkit.base.errors import DeadlineError
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 
 NAMESPACE = "consul"
 PRIMARY, SECONDARY = DATACENTERS = ("aks", "eks")
@@ -97,11 +97,11 @@ class Official(Lab):
 
     def own_image(self, name: str) -> str:
         """Return one of meshkit's images from the configured registry."""
-        return f"{self.has.registry or images.DEFAULT}/{name}"
+        return f"{self.has.registry or mesh_images.DEFAULT}/{name}"
 
     def watch_bystanders(self) -> contextlib.AbstractContextManager[None]:
         """Return a context manager that fails if other workloads in the clusters are disturbed."""
-        return watch(self, self.names, self.own_image(images.PYTHON))
+        return watch(self, self.names, self.own_image(mesh_images.PYTHON))
 
     def federate(self, *arguments: str) -> dict[str, Any]:
         """Run ``meshkit federate`` with the chart and return its result."""

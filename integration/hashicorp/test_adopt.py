@@ -9,7 +9,7 @@ import pytest
 from hashicorp import byhand
 from hashicorp.pair import NAMESPACE, PRIMARY, Official, wait_for
 
-from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR
 from meshkit.mesh.pki.authority import CERTIFICATE_END, Authority
 
 pytestmark = [pytest.mark.official, pytest.mark.slow]

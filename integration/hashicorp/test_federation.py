@@ -28,7 +28,7 @@ from hashicorp.byhand import MAX_RATIO
 from hashicorp.pair import DATACENTERS, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 from pasting import catalog
 
-from meshkit.mesh.consul.names import TOKENS
+from meshkit.mesh.consul.consul_names import TOKENS
 
 pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 

@@ -19,8 +19,8 @@ from hashicorp import apps
 from hashicorp.pair import FIREWALL, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 from lab_clusters import WAN
 
-from meshkit.mesh.consul.names import CA, TOKENS
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.consul.consul_names import CA, TOKENS
+from meshkit.mesh.pki import certs
 
 pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("federated")]
 
@@ -111,8 +111,8 @@ def test_ca_rotation_survives_kill_and_waits_for_applications(official: Official
     start_applications(official)
     assert json.loads(official.meshkit("rotate", "ca", "-o", "json").stdout)["healthy"]
     for context in official.names:
-        (new,) = inspect.inspect_all(official.secret(context, CA, "tls.crt"))
-        assert new.fingerprint != inspect.inspect(old).fingerprint
+        (new,) = certs.inspect_all(official.secret(context, CA, "tls.crt"))
+        assert new.fingerprint != certs.inspect(old).fingerprint
         gateways = ("-n", NAMESPACE, "pods", "-l", "meshkit.dev/draining")
         assert all(pod["metadata"].get("deletionTimestamp") for pod in official.get(context, *gateways)["items"])
     # Sidecars verify a server's certificate only when they connect.

@@ -16,8 +16,8 @@ from meshkit.base.model.observer_protocol import NAME, NAMESPACE, ON_CALL, PORT,
 from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.backends.observer_client import NotRelayedError
-from meshkit.mesh.consul import envoy
-from meshkit.mesh.consul.names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, PROXY
 
 pytestmark = pytest.mark.lab
@@ -49,7 +49,7 @@ def test_role_is_refused_secrets_writes_and_ways_into_pods(world, role):
             (kube.request_token, workload, namespace, NAME),
         ]
         if workload != NAME:
-            attempts.append((kube.pod_get, pod.name, namespace, envoy.ADMIN_PORT, "/ready"))
+            attempts.append((kube.pod_get, pod.name, namespace, envoy_admin.ADMIN_PORT, "/ready"))
         for call, *arguments in attempts:
             with pytest.raises(ForbiddenError, match=r"cannot \w+ resource"):
                 call(*arguments)
@@ -91,9 +91,9 @@ def test_shared_proxy_shows_team_only_its_own_traffic(world, page):
 @each_role
 def test_observer_refuses_other_pages(world, role):
     for target in [
-        ("consul", GATEWAY, envoy.ADMIN_PORT, envoy.BOOTSTRAP),
+        ("consul", GATEWAY, envoy_admin.ADMIN_PORT, envoy_admin.BOOTSTRAP),
         ("consul", SERVERS, HTTPS_PORT, "/v1/acl/token/self"),
-        ("shop", PROXY, envoy.ADMIN_PORT, envoy.CONFIG),
+        ("shop", PROXY, envoy_admin.ADMIN_PORT, envoy_admin.CONFIG),
         ("shop", PROXY, AGENT_PORT, "/hops?key=web.80&gateways=127.0.0.1:19000"),
         ("shop", "web", 8080, "/"),
     ]:
@@ -152,8 +152,14 @@ def test_nothing_readable_contains_a_secret(world):
         place = pod["metadata"]["name"], pod["metadata"]["namespace"]
         texts += [kube.history(*place, each["name"], 3600) for each in pod["spec"]["containers"]]
     for workload in (GATEWAY, PROBE):
-        pages = (envoy.CONFIG, envoy.SERVER_INFO, envoy.CERTS, envoy.CLUSTERS, envoy.STATS)
-        texts.append(read(world, "on_call", "consul", workload, envoy.ADMIN_PORT, *pages))
+        pages = (
+            envoy_admin.CONFIG,
+            envoy_admin.SERVER_INFO,
+            envoy_admin.CERTS,
+            envoy_admin.CLUSTERS,
+            envoy_admin.STATS,
+        )
+        texts.append(read(world, "on_call", "consul", workload, envoy_admin.ADMIN_PORT, *pages))
     texts.append(read(world, "on_call", "consul", SERVERS, HTTPS_PORT, *CONSUL_PAGES))
     texts.append(read(world, "on_call", "consul", KEEPER, AGENT_PORT, "/certificates"))
     texts.append(read(world, "on_call", "shop", PROXY, AGENT_PORT, "/status"))

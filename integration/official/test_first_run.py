@@ -19,7 +19,7 @@ from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
 from lab_clusters import CONSUL_IMAGE, Lab
 
-from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR
 from meshkit.mesh.federation.charts.official import network, pod_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -9,7 +9,7 @@ from lab_clusters import DELAY_S
 from outages.world import SHOP
 
 from meshkit.lab import wan
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 RESET = ("-j", "REJECT", "--reject-with", "tcp-reset")

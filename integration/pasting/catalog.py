@@ -25,8 +25,8 @@ from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
-from meshkit.mesh.checks.check import fill_fix
-from meshkit.mesh.consul.names import GATEWAY_SERVICE, probe_service
+from meshkit.mesh.checks.health_check import fill_fix
+from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE, probe_service
 from meshkit.mesh.federation import connections
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.observe import observe

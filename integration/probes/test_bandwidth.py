@@ -21,7 +21,7 @@ from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]

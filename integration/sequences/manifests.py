@@ -7,7 +7,7 @@ from sequences import teams
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.mesh.consul.images import PYTHON
+from meshkit.mesh.consul.mesh_images import PYTHON
 
 SERVER = Path(__file__).with_name("server_program.py").read_text()
 CALLER = "caller"

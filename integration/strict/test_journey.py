@@ -21,7 +21,7 @@ from hashicorp.given import Given
 from lab_clusters import FIRST, PAIR, SECOND, service
 from strict.kubelets import COUNT_INSTANCES, list_runs, wait_for_eviction
 
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER
@@ -191,7 +191,7 @@ def test_backup_of_large_snapshot_does_not_evict_server(clusters, tmp_path):
     backup = tmp_path / "mesh.backup"
     passphrase = tmp_path / "passphrase"
     passphrase.write_text("correct horse battery staple")
-    before = list_runs(clusters, FIRST, names.SERVER_SELECTOR)
+    before = list_runs(clusters, FIRST, consul_names.SERVER_SELECTOR)
     run_in_server(clusters, "for key in $(seq 40); do head -c 500000 /dev/urandom | consul kv put large/$key -; done")
 
     run(clusters, "backup", str(backup), "--ca-passphrase-file", str(passphrase))
@@ -200,7 +200,7 @@ def test_backup_of_large_snapshot_does_not_evict_server(clusters, tmp_path):
     wait_for_eviction(clusters, FIRST, "shop")
 
     assert backup.stat().st_size > 16 << 20
-    assert list_runs(clusters, FIRST, names.SERVER_SELECTOR) == before
+    assert list_runs(clusters, FIRST, consul_names.SERVER_SELECTOR) == before
     run_in_server(clusters, "rm /tmp/download && consul kv delete -recurse large/")
 
 
@@ -208,14 +208,16 @@ def test_pods_have_new_ca_after_rotation(clusters):
     run(clusters, "rotate", "ca", "--yes")
     for name in PAIR:
         for deployment in CA_READERS:
-            assert has_current_secret(clusters, name, deployment, "/consul/tls/ca/ca.crt", names.CA), deployment
+            assert has_current_secret(clusters, name, deployment, "/consul/tls/ca/ca.crt", consul_names.CA), deployment
     assert GREETING in call(clusters, "backend")
 
 
 def test_keepers_have_new_token_after_rotation(clusters):
     run(clusters, "rotate", "tokens", "gossip-key", "--yes")
     for name in PAIR:
-        assert has_current_secret(clusters, name, "mesh-keeper", "/secrets/gateway/value", names.TOKENS["mesh-gateway"])
+        assert has_current_secret(
+            clusters, name, "mesh-keeper", "/secrets/gateway/value", consul_names.TOKENS["mesh-gateway"]
+        )
     assert GREETING in call(clusters, "backend")
 
 

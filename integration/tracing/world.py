@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.lab import cluster_registry, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.report import trace_output
 

@@ -17,7 +17,7 @@ from meshkit.base.kubernetes import load_balancer_address
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import command, network
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.services.expose.pod.proxy_names import SELECTOR as PROXY_SELECTOR
 
 CALM = "calm"

@@ -7,7 +7,7 @@ from federation.mesh import NAMESPACE, wait_for
 from meshkit.base.errors import ConflictError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 CREATED_BY_KUBERNETES = ("default", "kube-root-ca.crt")

@@ -8,9 +8,9 @@ from itertools import pairwise
 from federation.mesh import Mesh, wait_for
 from unattended.world import SIDES, UNAVAILABLE
 
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 LEAF_S = 600
@@ -84,13 +84,13 @@ class Renewals:
 
 def _read_server(world, side):
     with world.shop.connect() as context:
-        return [inspect.inspect(context.consul(world.names[side]).certificate()).not_before.timestamp()]
+        return [certs.inspect(context.consul(world.names[side]).certificate()).not_before.timestamp()]
 
 
 def _read_intermediate(world, side):
     with world.shop.connect() as context:
         root = mesh_ca.get_active_root(context, world.names[side])
-    return [inspect.inspect(pem).not_before.timestamp() for pem in (root["IntermediateCerts"] or ())[-1:]]
+    return [certs.inspect(pem).not_before.timestamp() for pem in (root["IntermediateCerts"] or ())[-1:]]
 
 
 def _read_proxies(world, side):
@@ -99,6 +99,6 @@ def _read_proxies(world, side):
 
 
 def _read_sidecar(world, side):
-    text = Mesh(world.lab).read_envoy(world.names[side], PROBE_SELECTOR, envoy.CERTS)
-    leaf = envoy.parse_leaf(envoy.parse_document(text))
+    text = Mesh(world.lab).read_envoy(world.names[side], PROBE_SELECTOR, envoy_admin.CERTS)
+    leaf = envoy_admin.parse_leaf(envoy_admin.parse_document(text))
     return [leaf.not_before.timestamp()] if leaf else []

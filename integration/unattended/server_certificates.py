@@ -16,8 +16,8 @@ from meshkit.mesh.federation import connections, server_reload
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import certificates
-from meshkit.mesh.pki import inspect, profiles
-from meshkit.mesh.pki.series import OVERLAP
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.authority import OVERLAP
 
 
 @contextmanager
@@ -39,19 +39,19 @@ def shorten(mesh: Mesh, *, lifetime_s: float, duration_s: float) -> None:
     The kubelet needs up to 90 s to update a file, so use at least 240 s.
     """
     short = replace(
-        profiles.load("server"),
+        certs.load_profile("server"),
         validity=timedelta(seconds=lifetime_s),
         skew=timedelta(seconds=2),
         future=math.ceil(duration_s / lifetime_s * OVERLAP) + 1,
     )
     with connect(mesh) as context, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(profiles, "load", lambda _: short)
+        patch.setattr(certs, "load_profile", lambda _: short)
         for datacenter in context.federation.datacenters:
             certificates.replace_certificate(context, datacenter, certificates.read_time(context))
             server_reload.reload_servers(context, "test", datacenter)
 
 
-def read_served(mesh: Mesh, datacenter: str) -> inspect.CertificateInfo:
+def read_served(mesh: Mesh, datacenter: str) -> certs.CertificateInfo:
     """Return the certificate that a datacenter's first server presents. Raise MeshkitError if it is unreachable."""
     with connect(mesh) as context:
-        return inspect.inspect(context.server(datacenter, "consul-server-0").certificate())
+        return certs.inspect(context.server(datacenter, "consul-server-0").certificate())

@@ -10,7 +10,7 @@ from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 from meshkit.base.kubernetes import load_balancer_address
 from meshkit.base.pod.keeper_addresses import CONFIG_MAP, get_addresses
 from meshkit.lab import cluster_registry, command, network, toolchain
-from meshkit.mesh.consul.names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -26,7 +26,7 @@ CALL_CONSUL = """
 import json, sys
 sys.path.insert(0, "/keeper/keeper.zip")
 from meshkit.mesh.keeper.pod import settings
-from meshkit.mesh.keeper.pod.gateway.tasks import TOKEN_FILE
+from meshkit.mesh.keeper.pod.gateway_moves import TOKEN_FILE
 from meshkit.base.pod.log import ProgramError
 name, *request = json.loads(sys.argv[1])
 try:

@@ -4,7 +4,7 @@ import pytest
 from federation.mesh import wait_for
 from unattended.test_addresses import call_consul, read_entry
 
-from meshkit.mesh.consul.names import GATEWAY
+from meshkit.mesh.consul.consul_names import GATEWAY
 
 pytestmark = pytest.mark.lab
 

@@ -20,7 +20,7 @@ from lab_clusters import CONSUL_VERSION
 import meshkit
 from meshkit.lab import images
 from meshkit.mesh.consul import versions as facts
-from meshkit.mesh.consul.upgrades import get_series
+from meshkit.mesh.consul.versions import get_series
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 

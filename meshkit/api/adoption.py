@@ -33,7 +33,7 @@ from meshkit.mesh.federation.mesh_yaml import consul_chart
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import AUTHORITY, SECRETS, State
 from meshkit.mesh.federation.steps import preflight
-from meshkit.mesh.pki.material import GossipKey
+from meshkit.mesh.pki.secret_types import GossipKey
 
 MIN_CLUSTERS = 2
 BACKUP = "meshkit first saves the data of each installation in the state directory"

@@ -23,7 +23,7 @@ from meshkit.base.model.changes import Change, DatacenterUpgrade, Deletion, Step
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.procedures import Step
 from meshkit.deploy import chart_files
-from meshkit.mesh.consul import vulnerabilities
+from meshkit.mesh.consul import versions
 from meshkit.mesh.federation import lock, node_loss
 from meshkit.mesh.federation.backup import create
 from meshkit.mesh.federation.caller import Caller
@@ -128,11 +128,11 @@ def find_new_leaks(context: Context, moves: Sequence[DatacenterUpgrade]) -> froz
 
 def find_unfinished_leaks(context: Context, moves: Sequence[DatacenterUpgrade]) -> frozenset[str]:
     """Return the rotations that an interrupted upgrade may have left."""
-    return vulnerabilities.LEAKS.intersection(read_secrets(context).due) if _is_safe(moves) else frozenset()
+    return versions.LEAKS.intersection(read_secrets(context).due) if _is_safe(moves) else frozenset()
 
 
 def _is_safe(moves: Sequence[DatacenterUpgrade]) -> bool:
-    return not vulnerabilities.find_leaks(moves[0].target.consul, moves[0].target.chart)
+    return not versions.find_leaks(moves[0].target.consul, moves[0].target.chart)
 
 
 def plan_leak_rotations(context: Context, names: Collection[str]) -> tuple[Change, ...]:

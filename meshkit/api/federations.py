@@ -29,8 +29,8 @@ from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.clusters.procedures import Step
 from meshkit.clusters.wrappers import shared_reads
-from meshkit.mesh.checks import check
-from meshkit.mesh.checks.anonymous_access import CHECKS, Answer, TestedState
+from meshkit.mesh.checks import health_check
+from meshkit.mesh.checks.access_checks import CHECKS, Answer, TestedState
 from meshkit.mesh.federation import anonymous_access, deadlines, lock, node_loss, observe, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -303,5 +303,5 @@ class AnonymousTests:
         state = observe.observe(context)
         state = replace(state, datacenters=tuple(route.add_hint(context.federation, dc) for dc in state.datacenters))
         accepted = tuple(each for each in self._answers if each.is_accepted)
-        results = check.run(TestedState(**vars(state), answers=accepted), CHECKS)
+        results = health_check.run(TestedState(**vars(state), answers=accepted), CHECKS)
         return tuple(MeshkitError(each.detail, each.hint, code=each.code) for each in results if each.verdict == "fail")

@@ -66,7 +66,7 @@ def layers(incomplete: str) -> list[str]:
 
 def parties(incomplete: str) -> list[str]:
     """Complete ``DATACENTER/SERVICE``. Suggest only the probe's service, because completion connects to no cluster."""
-    from meshkit.mesh.consul.names import probe_service
+    from meshkit.mesh.consul.consul_names import probe_service
 
     datacenter, slash, service = incomplete.partition("/")
     if not slash:

@@ -68,10 +68,10 @@ def _find_pages() -> dict[str, tuple[str, str]]:
     from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
     from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
     from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
-    from meshkit.mesh.checks import check
+    from meshkit.mesh.checks import health_check
 
     found = {code: (fact, f"{code}: {fact}\n\n  fix: {fix}") for code, (fact, fix) in PAGES.items()}
-    found |= {each.code: (f"expected: {each.fact}", check.render_page(each)) for each in CHECKS}
+    found |= {each.code: (f"expected: {each.fact}", health_check.render_page(each)) for each in CHECKS}
     found |= {cause.code: (cause.fact, render_page(cause)) for cause in EXPOSURE_CAUSES}
     found |= {cause.code: (cause.fact, render_page(cause, PLAIN_HOPS)) for cause in PLAIN_CAUSES}
     return found | {cause.code: (cause.fact, render_page(cause)) for cause in MESH_CAUSES}

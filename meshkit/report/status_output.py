@@ -23,7 +23,7 @@ from meshkit.base.model.federation_state import (
     ProgramState,
 )
 from meshkit.base.process import invocation
-from meshkit.mesh.consul.names import SERVER_CERT
+from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, Table, count, format_time
 
 COLUMNS = (

@@ -28,7 +28,7 @@ from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Unreadable
 from meshkit.diagnosis.health.paths import WORKING, AgentResults, Path, State
 from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
-from meshkit.mesh.checks.clusters import REACHABLE
+from meshkit.mesh.checks.cluster_checks import REACHABLE
 from meshkit.mesh.federation import observe
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.grouping import find_outages

@@ -18,7 +18,7 @@ from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.lab import lab, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.services.expose.pod.proxy_names import PROXY, SELECTOR
 
 CLIENT = Path(__file__).with_name("download_client.py")

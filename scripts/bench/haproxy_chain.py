@@ -16,7 +16,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.lab import images, lab
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 IMAGE = "meshkit.local/haproxy:1"
@@ -53,7 +53,7 @@ def install(bench: Bench, here: Kube, there: Kube, server: str) -> str:
     """Start the chain to the server's address, and return the address of its first hop."""
     image = images.Image(IMAGE, {"/usr/sbin/haproxy": find_program()}, "100", ("/usr/sbin/haproxy",))
     lab.load([images._build(image, ignore)], [bench.here.context, bench.there.context])  # noqa: SLF001 - not a lab's image
-    authority = Authority.create(profiles.load("ca"), "bench", datetime.now(UTC))
+    authority = Authority.create(certs.load_profile("ca"), "bench", datetime.now(UTC))
     _start(there, END, _issue(authority, SERVING_NAME), server, accept=TLS)
     _start(there, MIDDLE, {}, _publish(there, END))
     _start(here, MIDDLE, {}, _publish(there, MIDDLE, "LoadBalancer"))
@@ -64,7 +64,7 @@ def install(bench: Bench, here: Kube, there: Kube, server: str) -> str:
 
 def _issue(authority: Authority, name: str) -> dict[str, str]:
     """Return the files of one end. The key is written only to the Secret of this end."""
-    certificate, key = authority.issue(profiles.load("server"), profiles.Sans((name,)), name, datetime.now(UTC))
+    certificate, key = authority.issue(certs.load_profile("server"), certs.Sans((name,)), name, datetime.now(UTC))
     return {"ca.pem": authority.certificate_pem, "own.pem": certificate + key.reveal()}
 
 

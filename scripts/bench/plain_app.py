@@ -9,7 +9,7 @@ from typing import Any
 
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 
 SERVER = "server"
 CLIENT = "client"
@@ -45,7 +45,7 @@ def create_server(datacenter: str, max_connection_s: int = 0) -> Manifest:
     }
     return {
         "name": SERVER,
-        "image": f"{images.DEFAULT}/{images.ENVOY}",
+        "image": f"{mesh_images.DEFAULT}/{mesh_images.ENVOY}",
         "command": ["/usr/local/bin/envoy", "--disable-hot-restart", "--concurrency", "1", "--log-level", "error"],
         "args": ["--config-yaml", json.dumps({"static_resources": {"listeners": [listener]}})],
         "readinessProbe": {"tcpSocket": {"port": PORT}, "periodSeconds": 1},

@@ -22,9 +22,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.protected_objects import ProtectedObjects
-from meshkit.mesh.consul import envoy, placement
+from meshkit.mesh.consul import envoy_admin, pod_placement
 from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
-from meshkit.mesh.consul.names import CA, HTTPS_PORT, SERVER_API
+from meshkit.mesh.consul.consul_names import CA, HTTPS_PORT, SERVER_API
 from meshkit.mesh.consul.server_rules import LIGHT_GRPC_PORT, SERVER_LABELS
 from meshkit.mesh.federation import compare_and_set, service_failover
 from meshkit.mesh.federation.components import Workload
@@ -91,7 +91,7 @@ def read_counters(context: Context, datacenter: Datacenter, namespace: str, serv
     kube = context.kube[datacenter.name]
     pods = (pod["metadata"] for pod in kube.list("Pod", namespace, selector=f"{SELECTOR},release={service}"))
     name = next(pod["name"] for pod in pods if not pod.get("deletionTimestamp"))
-    (text,) = kube.loopback_get(name, namespace, envoy.ADMIN_PORT, ("/stats?format=json&type=Counters",))
+    (text,) = kube.loopback_get(name, namespace, envoy_admin.ADMIN_PORT, ("/stats?format=json&type=Counters",))
     return {each["name"]: each["value"] for each in json.loads(text)["stats"] if "name" in each}
 
 
@@ -151,7 +151,7 @@ def _create_values(context: Context, part: Part) -> dict[str, Any]:
     official = context.federation.official
     values: dict[str, Any] = {
         **choose_probe_images(context.federation, part.datacenter),
-        **placement.get_probe_values(part.datacenter),
+        **pod_placement.get_probe_values(part.datacenter),
         **part.values,
         "datacenter": part.datacenter.name,
         "inject": official,

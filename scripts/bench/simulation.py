@@ -35,8 +35,8 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.kube_paths import build_path
-from meshkit.mesh.consul import images
-from meshkit.mesh.consul.names import GATEWAY, KEEPER, SERVERS, probe_service
+from meshkit.mesh.consul import mesh_images
+from meshkit.mesh.consul.consul_names import GATEWAY, KEEPER, SERVERS, probe_service
 from meshkit.mesh.federation import future_certificates, manifests
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases
@@ -138,7 +138,7 @@ def _create_cluster(context: Context, dc: Datacenter, kube: _Empty, addresses: d
     workloads = [
         {"kind": "Deployment", "metadata": {"name": GATEWAY}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
         {"kind": "Deployment", "metadata": {"name": KEEPER}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
-        _create_pod(f"{SERVERS}-0", {"app": "consul", "component": "server"}, images.CONSUL),
+        _create_pod(f"{SERVERS}-0", {"app": "consul", "component": "server"}, mesh_images.CONSUL),
         _create_pod(f"{PROBE_RELEASE}-0", {"app": "mesh-probe", "release": "mesh-probe"}, "python:3.13-slim"),
     ]
     specs = releases.create_consul_spec(context, dc, addresses), releases.create_probe_spec(context, dc)

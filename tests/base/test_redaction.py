@@ -22,7 +22,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.redaction import MIN_SECRET_LENGTH, KnownSecrets
 from meshkit.diagnosis.support.redaction import Redactor
 from meshkit.lab import command
-from meshkit.mesh.pki.material import Token
+from meshkit.mesh.pki.secret_types import Token
 from meshkit.probes import reasons
 from meshkit.probes.mechanisms import request
 from meshkit.ui.world import World

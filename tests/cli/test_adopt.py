@@ -18,8 +18,8 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import future_certificates, runner, shared_state
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki.material import GossipKey, Token
-from meshkit.mesh.pki.series import find_end
+from meshkit.mesh.pki.authority import find_series_end
+from meshkit.mesh.pki.secret_types import GossipKey, Token
 
 Meshkit = Callable[..., Any]
 
@@ -117,7 +117,7 @@ def test_adopted_servers_get_keeper_and_future_certificates_of_their_ca(meshkit,
         cluster = installed.clusters[dc.name]
         assert cluster.get(Ref("Deployment", "mesh-keeper", "consul"))
         series = future_certificates.read(cluster, dc)
-        assert find_end(series.dump(), theirs.authority.certificate_pem, now).year == now.year + 5
+        assert find_series_end(series.dump(), theirs.authority.certificate_pem, now).year == now.year + 5
         assert json.loads(installed.wan.values(dc.name)["server"]["extraConfig"])["auto_reload_config"]
 
 

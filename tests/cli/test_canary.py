@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 Meshkit = Callable[..., Any]
@@ -51,7 +51,7 @@ def read_public_texts(world: FakeFederation) -> list[str]:
     texts = []
     for name, cluster in world.clusters.items():
         helm = world.wan.helms[name]
-        for release in (names.CONSUL_RELEASE, PROBE_RELEASE):
+        for release in (consul_names.CONSUL_RELEASE, PROBE_RELEASE):
             assert helm.values(release, "consul")
             texts.append(json.dumps(helm.values(release, "consul")))
             texts.append(str(helm.release(release, "consul")))

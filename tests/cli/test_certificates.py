@@ -10,7 +10,7 @@ import pytest
 
 from fakes import envoy as pages
 from fakes.federation import FakeFederation
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]

@@ -10,15 +10,15 @@ from fakes.federation import officially
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import future_certificates, manifests, runner, server_reload
 from meshkit.mesh.federation.backup import archive
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 YEAR_S = 365 * 86400
-FUTURE = Ref("Secret", names.FUTURE_CERTS, "consul")
-SERVER = Ref("Secret", names.SERVER_CERT, "consul")
-KEEPER = Ref("Deployment", names.KEEPER, "consul")
+FUTURE = Ref("Secret", consul_names.FUTURE_CERTS, "consul")
+SERVER = Ref("Secret", consul_names.SERVER_CERT, "consul")
+KEEPER = Ref("Deployment", consul_names.KEEPER, "consul")
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ def test_old_backup_recovers_primary_without_ca_key(meshkit, mesh, tmp_path, mon
     lose_primary(mesh, monkeypatch)
     result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
     assert result.code == 0, result.err
-    assert inspect.inspect(secret_text(mesh.clusters["aks"].get(SERVER), "tls.crt")).not_after > mesh.clock.now()
+    assert certs.inspect(secret_text(mesh.clusters["aks"].get(SERVER), "tls.crt")).not_after > mesh.clock.now()
     assert read_keys(mesh) == keys
 
 
@@ -190,7 +190,7 @@ def test_federate_updates_addresses_of_schedule_without_keeper(meshkit, mesh):
     turn_off_keepers(mesh)
     assert meshkit("probe", "schedule", "--yes").code == 0
     assert "scheduled probes" not in meshkit("federate", "--dry-run").out
-    service = mesh.clusters["eks"].get(Ref("Service", names.GATEWAY_SERVICE, "consul"))
+    service = mesh.clusters["eks"].get(Ref("Service", consul_names.GATEWAY_SERVICE, "consul"))
     mesh.clusters["eks"].put(service | {"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.99"}]}}})
     assert meshkit("federate").code == 0
     probes = mesh.clusters["aks"].get(Ref("ConfigMap", "mesh-probe-schedule", "consul"))["data"]["probes.json"]

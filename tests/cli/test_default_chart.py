@@ -12,7 +12,7 @@ from fakes.federation import OFFICIAL, official_chart, predate_default_consul
 from fakes.network import DROPPED
 from meshkit import Fleet, MeshkitError
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation.charts.official import chart_versions, pod_webhook
 
 MESH_YAML = "datacenters:\n  aks: {context: aks}\n  eks: {context: eks}\n"
@@ -39,7 +39,7 @@ def federate(meshkit, arguments):
 
 def read_consul_versions(world):
     found = (cluster.get(Ref("StatefulSet", "consul-server", "consul")) for cluster in world.clusters.values())
-    return {images.get_server_version(each["spec"]["template"]["spec"]["containers"]) for each in found}
+    return {mesh_images.get_server_version(each["spec"]["template"]["spec"]["containers"]) for each in found}
 
 
 def ask_for_sidecar(world):

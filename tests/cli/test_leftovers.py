@@ -10,7 +10,7 @@ from fakes.consul import FakeConsul
 from fakes.installations import CHART, Made, install, values
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import PROBE
+from meshkit.mesh.consul.consul_names import PROBE
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.steps import settings

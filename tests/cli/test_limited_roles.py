@@ -8,7 +8,7 @@ from cli import test_refused_requests
 from cli.test_refused_requests import QUICK, TRACE, add_activity
 from meshkit.base import denials
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import KEEPER, SERVER_CERT
+from meshkit.mesh.consul.consul_names import KEEPER, SERVER_CERT
 from probes.control.test_results import packed, store, window
 
 shop = test_refused_requests.shop

@@ -19,7 +19,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.lease import TIME
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 Meshkit = Callable[..., Any]
@@ -192,7 +192,7 @@ def test_secondary_can_not_replace_ca_while_primary_is_unreachable(
     assert identity
     datacenters = tuple(replace(dc, primary=dc.name == primary) for dc in identity.federation.datacenters)
     claimed = replace(identity, federation=replace(identity.federation, datacenters=datacenters))
-    other = Authority.create(profiles.load("ca"), "mesh", world.clock.now()).dump(b"attacker")
+    other = Authority.create(certs.load_profile("ca"), "mesh", world.clock.now()).dump(b"attacker")
     plant(world, manifests.STATE_SECRET, {"authority.pem": other, "federation.json": claimed.dump()}, "eks")
     world.clusters["aks"].faults.unreachable = True
 

@@ -10,7 +10,7 @@ from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.programs import zip_archives
 from meshkit.mesh.federation import runner
-from meshkit.mesh.keeper.program import KEEPER, get_archive_name
+from meshkit.mesh.keeper.keeper_program import KEEPER, get_archive_name
 from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import workloads

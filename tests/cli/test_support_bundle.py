@@ -13,7 +13,7 @@ import pytest
 from cli.test_canary import find_leaks, secrets_of
 from fakes.federation import FakeFederation
 from meshkit.diagnosis.support import clusters, gather
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 
 Meshkit = Callable[..., Any]
 CANARY = "cafe0042-fade-4bad-8bad-0123456789ab"
@@ -156,7 +156,7 @@ def test_restarted_container_has_two_logs(
 def test_envoy_configuration_contains_no_tokens(federated: Meshkit, world: FakeFederation) -> None:
     pod = "consul-mesh-gateway-6d5f8b9c4-0"
     token = f'{{"key": "x-consul-token", "value": "{CANARY}"}}'
-    pages = dict.fromkeys(clusters.FILES.values(), "{}") | {envoy.CONFIG: f'{{"initial_metadata": [{token}]}}'}
+    pages = dict.fromkeys(clusters.FILES.values(), "{}") | {envoy_admin.CONFIG: f'{{"initial_metadata": [{token}]}}'}
     world.clusters["aks"].loopback.admin[pod] = pages
     result = federated("support-bundle")
     files = read_archive(result)

@@ -20,7 +20,7 @@ from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, described, official_chart, officially
 from meshkit.api import consul_upgrades
 from meshkit.cli import terminal
-from meshkit.mesh.consul.names import LOCAL_AUTH_METHOD
+from meshkit.mesh.consul.consul_names import LOCAL_AUTH_METHOD
 from meshkit.mesh.federation import runner, shared_state
 from meshkit.mesh.federation.charts.official import source
 from meshkit.mesh.federation.install import releases

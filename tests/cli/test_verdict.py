@@ -13,7 +13,7 @@ from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health import catalog
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
-from meshkit.mesh.checks.check import Check
+from meshkit.mesh.checks.health_check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS
 from meshkit.services.expose.pod.proxy_names import COUNTERS, NO_PODS, PROXY, REFUSED

@@ -9,8 +9,8 @@ import pytest
 
 from meshkit.base.errors import MeshkitError, RejectedError
 from meshkit.clusters.backends.client_protocols import AnonymousRequest, Consul
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.material import GossipKey
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import GossipKey
 
 
 def _unique() -> str:
@@ -34,7 +34,7 @@ class ConsulContract:
 
     def test_server_uses_its_certificate_after_reload(self, consul: Consul, primary: str) -> None:
         consul.reload()
-        assert f"server.{primary}.consul" in inspect.inspect(consul.certificate()).sans.dns
+        assert f"server.{primary}.consul" in certs.inspect(consul.certificate()).sans.dns
 
     def test_unknown_token_is_none(self, consul: Consul) -> None:
         assert consul.token(str(uuid.uuid4())) is None

@@ -10,7 +10,7 @@ from meshkit.diagnosis.trace.common.consul_values import ChainTarget
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 
 @dataclass(frozen=True)

@@ -12,9 +12,8 @@ from fakes.changes import Change
 from fakes.evidence import FAR, NEAR
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Right, TokenCheck
-from meshkit.mesh.consul import envoy_listeners
-from meshkit.mesh.consul.envoy_listeners import Listener, Route
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Listener, Route
 
 UPSTREAM, PUBLIC, APP = "http.upstream.backend.", "http.public_listener.", "cluster.local_app."
 READ_BACKEND = ((Right("aks", "service", "backend", "read"),),)
@@ -78,7 +77,7 @@ def from_destination(status: int, body: str, counters: dict[str, int], *routes: 
     return change
 
 
-def limit(seconds: float, name: str = envoy_listeners.ROUTE_TIMEOUT, prefix: str = "/") -> Route:
+def limit(seconds: float, name: str = envoy_admin.ROUTE_TIMEOUT, prefix: str = "/") -> Route:
     """Return a route with a timeout."""
     return Route({"prefix": prefix}, {name: seconds})
 

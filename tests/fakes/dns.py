@@ -10,7 +10,7 @@ from functools import partial
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import DNS_SERVICE
+from meshkit.mesh.consul.consul_names import DNS_SERVICE
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.series import Series
 

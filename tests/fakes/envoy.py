@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 
 Endpoint = tuple[str, int]
 TOKEN = "canary-token-of-envoy"
@@ -23,12 +23,14 @@ def pages(
     """Return all responses of an Envoy."""
     gauge = {"control_plane.connected_state": 1}
     return {
-        envoy.STATS: stats(gauge | dict(counters or {})),
-        envoy.SERVER_INFO: json.dumps({"state": "LIVE", "node": {"id": name}}),
-        envoy.BOOTSTRAP: bootstrap(TOKEN),
-        envoy.CERTS: json.dumps({"certificates": [_certificate(spiffe)] if spiffe else []}),
-        envoy.CLUSTERS: json.dumps({"cluster_statuses": [_status(*pair) for pair in (clusters or {}).items()]}),
-        envoy.CONFIG: json.dumps(config([_listener(*pair) for pair in (listeners or {}).items()], clusters or {})),
+        envoy_admin.STATS: stats(gauge | dict(counters or {})),
+        envoy_admin.SERVER_INFO: json.dumps({"state": "LIVE", "node": {"id": name}}),
+        envoy_admin.BOOTSTRAP: bootstrap(TOKEN),
+        envoy_admin.CERTS: json.dumps({"certificates": [_certificate(spiffe)] if spiffe else []}),
+        envoy_admin.CLUSTERS: json.dumps({"cluster_statuses": [_status(*pair) for pair in (clusters or {}).items()]}),
+        envoy_admin.CONFIG: json.dumps(
+            config([_listener(*pair) for pair in (listeners or {}).items()], clusters or {})
+        ),
     }
 
 

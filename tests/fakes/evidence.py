@@ -13,7 +13,7 @@ from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Evidence, Measurement, PathEnd, TaggedRequest
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy, ProxyCertificate
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Proxy, ProxyCertificate
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))
 DOMAIN = "11111111-2222-3333-4444-555555555555.consul"

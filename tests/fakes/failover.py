@@ -6,7 +6,7 @@ from fakes import evidence as seen
 from fakes.evidence import FAR, healthy
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 AKS = ChainTarget("backend", "", "aks", passing=1)
 EKS = ChainTarget("backend", "", "eks", failover=True, passing=1)

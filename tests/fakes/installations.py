@@ -15,11 +15,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from fakes.kube import FakeCluster
 from meshkit.base.kubernetes import merge_values
 from meshkit.clusters.backends.client_protocols import Helm, Ref
-from meshkit.mesh.consul.values import Values
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.consul.common_values import Values
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
-from meshkit.mesh.pki.material import GossipKey, Token
-from meshkit.mesh.pki.profiles import Sans
+from meshkit.mesh.pki.certs import Sans
+from meshkit.mesh.pki.secret_types import GossipKey, Token
 
 CHART = Path(__file__).parents[1] / "standin" / "consul"
 NAMESPACE = "consul"
@@ -28,8 +28,8 @@ NAMESPACE = "consul"
 def create_intermediate() -> Authority:
     """Return a CA that another CA has signed."""
     now = datetime(2026, 1, 1, tzinfo=UTC)
-    root = Authority.create(profiles.load("ca"), "root", now)
-    certificate, key = root.issue(profiles.load("server"), Sans(), "intermediate", now)
+    root = Authority.create(certs.load_profile("ca"), "root", now)
+    certificate, key = root.issue(certs.load_profile("server"), Sans(), "intermediate", now)
     loaded = serialization.load_pem_private_key(key.reveal().encode(), None)
     assert isinstance(loaded, ec.EllipticCurvePrivateKey)
     return Authority(x509.load_pem_x509_certificate(certificate.encode()), loaded)
@@ -40,7 +40,7 @@ class Made:
     """The secrets of an installation."""
 
     authority: Authority = field(
-        default_factory=lambda: Authority.create(profiles.load("ca"), "theirs", datetime(2026, 1, 1, tzinfo=UTC))
+        default_factory=lambda: Authority.create(certs.load_profile("ca"), "theirs", datetime(2026, 1, 1, tzinfo=UTC))
     )
     gossip: GossipKey = field(default_factory=GossipKey.create)
     bootstrap: Token = field(default_factory=Token.create)

@@ -9,8 +9,8 @@ from email.utils import format_datetime
 from fakes.clock import START
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.clusters.backends.client_protocols import Reply
-from meshkit.mesh.consul import gateway_refusals
-from meshkit.mesh.consul.envoy import ADMIN_PORT
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.envoy_admin import ADMIN_PORT
 
 Pages = dict[str, str]
 
@@ -25,7 +25,7 @@ class Loopback:
     def __init__(self, context: str) -> None:
         self._context = context
         self.admin: dict[str, Pages] = {}
-        self.common: Pages = {gateway_refusals.STATS: '{"stats": []}', "/certs": '{"certificates": []}'}
+        self.common: Pages = {envoy_admin.REFUSAL_STATS: '{"stats": []}', "/certs": '{"certificates": []}'}
         self.replies: dict[str, Reply] = {}
         self.tables: dict[str, list[str]] = {}
         self.sent: list[bytes] = []

@@ -14,7 +14,7 @@ from fakes.clock import START
 from fakes.objects import copied
 from meshkit.base.errors import RejectedError
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.pki import inspect, profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 KEY_SETTINGS = ("PrivateKey", "RootCert", "PrivateKeyBits")
@@ -53,7 +53,7 @@ class FakeMeshCa:
     def has_root_key(self) -> bool:
         config = self.settings["Config"]
         pem = self.known[-1].pem
-        is_given = config.get("RootCert") == pem and inspect.is_pair(pem, config.get("PrivateKey", ""))
+        is_given = config.get("RootCert") == pem and certs.is_pair(pem, config.get("PrivateKey", ""))
         return self._own is self.known[-1] or is_given
 
     def change(self, settings: Manifest, *, primary: bool) -> None:
@@ -95,7 +95,7 @@ def _create_root(number: int, key_pem: str = "") -> Authority:
 
 @cache
 def _create_intermediate(root: Authority, number: int) -> str:
-    return root.issue(profiles.load("server"), profiles.Sans(), "intermediate", _get_time(number))[0]
+    return root.issue(certs.load_profile("server"), certs.Sans(), "intermediate", _get_time(number))[0]
 
 
 def _get_time(number: int) -> datetime:

@@ -10,7 +10,7 @@ from fakes.faults import Killed
 from fakes.kubeconfig import write_kubeconfig
 from fakes.proxies import FakeProxies
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import TOKENS
+from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.backup import archive
 

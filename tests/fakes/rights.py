@@ -10,9 +10,9 @@ from fakes.objects import resource_of
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import KEEPER, TOKENS
+from meshkit.mesh.consul.consul_names import KEEPER, TOKENS
 from meshkit.mesh.federation import connections
-from meshkit.mesh.keeper.pod import public_certificates
+from meshkit.mesh.keeper.pod import certificate_renewal
 
 FORWARD = ("create", "pods/portforward")
 POD_METHODS = {
@@ -118,7 +118,7 @@ class _LimitedKube:
                 objects = SimpleNamespace(
                     find=lambda _, secret: self._cluster.find(Ref("Secret", secret, namespace)) or {}
                 )
-                page = public_certificates.create_page(objects)
+                page = certificate_renewal.create_certificates_page(objects)
                 return page.status, b"".join(page.parts).decode()
             return getattr(self._kube, name)(pod, namespace, *arguments, **options)
 

@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation import runner
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))

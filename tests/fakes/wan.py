@@ -24,9 +24,9 @@ from fakes.kube import FakeCluster
 from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.consul.config_entries import find_matching_intention, intentions
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import AGENT_PORT
 from meshkit.probes.probe import AGENT_LEVEL
@@ -134,8 +134,12 @@ class FakeWan:
     def version(self, datacenter: str) -> str:
         """Return the version that the servers report: the one in ``versions``, or else their image's tag."""
         chart = self.helms[datacenter]._charts.get((self.namespace, "consul"))
-        default = chart.app_version if chart and self._is_official(datacenter) else images.get_version(images.CONSUL)
-        tag = images.get_version(images.get_user_image(self.values(datacenter)))
+        default = (
+            chart.app_version
+            if chart and self._is_official(datacenter)
+            else mesh_images.get_version(mesh_images.CONSUL)
+        )
+        tag = mesh_images.get_version(mesh_images.get_user_image(self.values(datacenter)))
         return self.versions.get(datacenter) or tag or default
 
     def certificate(self, datacenter: str, pod: str) -> str:
@@ -336,12 +340,12 @@ class FakeWan:
         return bool(found and found.get("status", {}).get("readyReplicas"))
 
 
-_is_issued_by = cache(inspect.is_issued_by)
+_is_issued_by = cache(certs.is_issued_by)
 
 
 @cache
 def _read_dates(certificate: str) -> tuple[datetime, datetime]:
-    info = inspect.inspect(certificate)
+    info = certs.inspect(certificate)
     return info.not_before, info.not_after
 
 

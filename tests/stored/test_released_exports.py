@@ -12,7 +12,7 @@ from fakes.exports import FakeExports
 from linux_only import needs_linux
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import FUTURE_CERTS
+from meshkit.mesh.consul.consul_names import FUTURE_CERTS
 from meshkit.mesh.federation.state.state_directory import root
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Records

@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
-from meshkit.mesh.consul.names import CA, SERVER_CERT, probe_service
+from meshkit.mesh.consul.consul_names import CA, SERVER_CERT, probe_service
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Records

@@ -16,7 +16,7 @@ from ports import reserve_port
 from meshkit.base.pod.log import StatusError
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 TOKEN = str(uuid.uuid4())
@@ -117,9 +117,9 @@ class Consul(ExitStack):
 
     def _write_certificates(self):
         now = datetime.now(UTC)
-        authority = Authority.create(profiles.load("ca"), "test", now)
-        names = profiles.Sans((f"server.{self.datacenter}.consul",), ("127.0.0.1",))
-        certificate, key = authority.issue(profiles.load("server"), names, "server", now)
+        authority = Authority.create(certs.load_profile("ca"), "test", now)
+        names = certs.Sans((f"server.{self.datacenter}.consul",), ("127.0.0.1",))
+        certificate, key = authority.issue(certs.load_profile("server"), names, "server", now)
         self.ca_file.write_text(authority.certificate_pem)
         (self.folder / "server.pem").write_text(certificate + key.reveal())
 

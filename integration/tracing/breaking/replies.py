@@ -11,7 +11,7 @@ from tracing.breaking.breakage import breakage
 from tracing.world import World
 
 from meshkit.mesh.consul.capabilities import ENVOY_EXTENSIONS
-from meshkit.mesh.consul.names import service_sni
+from meshkit.mesh.consul.consul_names import service_sni
 
 TYPE = "type.googleapis.com/envoy.extensions.filters"
 ALWAYS = {"default_value": {"numerator": 100}, "runtime_key": "always"}

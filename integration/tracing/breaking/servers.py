@@ -14,7 +14,7 @@ from tracing.processes import frozen
 from tracing.world import World
 
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 
@@ -77,8 +77,8 @@ def another_ca_in_one_datacenter(world: World) -> Iterator[None]:
 
 def _another(datacenter: str) -> tuple[bytes, dict[str, bytes]]:
     """Create a CA and a server certificate."""
-    now, profile = datetime.now(UTC), profiles.load("server")
-    authority = Authority.create(profiles.load("ca"), "another", now)
+    now, profile = datetime.now(UTC), certs.load_profile("server")
+    authority = Authority.create(certs.load_profile("ca"), "another", now)
     sans = profile.sans(datacenter=datacenter, namespace="consul")
     certificate, key = authority.issue(profile, sans, f"server.{datacenter}.consul", now)
     pair = {"tls.crt": certificate.encode(), "tls.key": key.reveal().encode()}

@@ -16,7 +16,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
 from meshkit.lab import cluster_registry, kubeconfig, lab
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.consul.names import MESH_SELECTOR, probe_service
+from meshkit.mesh.consul.consul_names import MESH_SELECTOR, probe_service
 from meshkit.mesh.federation import mesh_request
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.config_entries import service_intentions

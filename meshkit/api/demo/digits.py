@@ -24,7 +24,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans, own_namespaces
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import helm_releases
-from meshkit.mesh.consul import placement
+from meshkit.mesh.consul import pod_placement
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.components import Workload
@@ -209,7 +209,7 @@ def _check_namespace(context: Context, datacenter: Datacenter) -> None:
 def _install_releases(context: Context, dc: Datacenter, releases: Mapping[str, Mapping[str, Any]]) -> list[Change]:
     """Install releases with these values, and wait until their pods are ready."""
     context.kube[dc.name].apply(kubernetes.create_namespace(NAMESPACE))
-    common = {"datacenter": dc.name, **placement.get_probe_values(dc)}
+    common = {"datacenter": dc.name, **pod_placement.get_probe_values(dc)}
     if image := get_probe_images(context.federation, dc).get("imagePython"):
         common["imagePython"] = image
     here = replace(dc, namespace=NAMESPACE)

@@ -2,19 +2,19 @@
 
 from meshkit.diagnosis.health import exposures, releases, schedules
 from meshkit.diagnosis.health.observation import Observation
-from meshkit.mesh.checks import anonymous_access, clusters
-from meshkit.mesh.checks.catalog import FEDERATION_CHECKS
-from meshkit.mesh.checks.check import Check
+from meshkit.mesh.checks import access_checks, cluster_checks
+from meshkit.mesh.checks.federation_checks import FEDERATION_CHECKS
+from meshkit.mesh.checks.health_check import Check
 
 CHECKS: tuple[Check[Observation], ...] = (
     *FEDERATION_CHECKS,
-    *anonymous_access.CHECKS,
+    *access_checks.CHECKS,
     *exposures.CHECKS,
     *schedules.CHECKS,
     *releases.CHECKS,
 )
 
-PLAIN_CHECKS: tuple[Check[Observation], ...] = (clusters.REACHABLE, *schedules.CHECKS, *releases.CHECKS)
+PLAIN_CHECKS: tuple[Check[Observation], ...] = (cluster_checks.REACHABLE, *schedules.CHECKS, *releases.CHECKS)
 """The checks that need no federation."""
 
 

@@ -11,7 +11,7 @@ from itertools import product
 from meshkit.base.model.problems import Problem
 from meshkit.diagnosis.health import schedules
 from meshkit.diagnosis.health.observation import Observation
-from meshkit.mesh.checks.check import Check, get_verdict
+from meshkit.mesh.checks.health_check import Check, get_verdict
 
 
 @dataclass(frozen=True, eq=False)

@@ -31,8 +31,8 @@ from meshkit.diagnosis.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
 from meshkit.diagnosis.trace.mesh.collect.registered import Examined
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
-from meshkit.mesh.checks import volumes
-from meshkit.mesh.consul.names import probe_service
+from meshkit.mesh.checks import server_checks
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.context import Context
 
 CONCURRENT_TRACES = 4
@@ -70,7 +70,9 @@ def examine(context: Context, observation: Observation | None = None, *, follow_
     paths = [path for _, examined in (*results.values(), *traced.values()) for path in examined]
     origins = _create_origins(context, exposed, paths) if follow_up else {}
     found, unread_details = follow_up_issues(issues.merge_issues(diagnoses, more, checks), origins)
-    if any(each.code == volumes.FULL.code for each in found):  # for a path that works, the volume is only a warning
+    if any(
+        each.code == server_checks.FULL_VOLUMES.code for each in found
+    ):  # for a path that works, the volume is only a warning
         found = tuple(each for each in found if each.code != VOLUME_FULL)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}
     missing |= {each.result.code: each.result.detail for each in checks if each.result.verdict == "skip"}

@@ -22,8 +22,8 @@ from meshkit.diagnosis.health.consequences import Detection, find_causes
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.mesh.checks import clusters
-from meshkit.mesh.checks.check import Check, create_result, fill_fix, get_verdict, join_texts
+from meshkit.mesh.checks import cluster_checks
+from meshkit.mesh.checks.health_check import Check, create_result, fill_fix, get_verdict, join_texts
 
 SEVERITY_BY_VERDICT: dict[Verdict, ListedSeverity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
 LISTED_ORDER = [SEVERITY_BY_VERDICT[each] for each in WORST_FIRST]
@@ -93,7 +93,7 @@ def _create_entry(observation: Observation, group: Sequence[Detection], caused_b
     check = group[0].check
     problems = sorted((each.problem for each in group), key=lambda each: WORST_FIRST.index(get_verdict(check, each)))
     first = problems[0]
-    is_unreachable = check is clusters.REACHABLE  # the cluster itself may be healthy
+    is_unreachable = check is cluster_checks.REACHABLE  # the cluster itself may be healthy
     return ListedProblem(
         severity="unknown" if is_unreachable else SEVERITY_BY_VERDICT[get_verdict(check, first)],
         subject=first.datacenter if is_unreachable else first.subject or check.category,

@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM, create_hint
 from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.mesh.checks import origins
-from meshkit.mesh.checks.check import Check
+from meshkit.mesh.checks import health_check
+from meshkit.mesh.checks.health_check import Check
 from meshkit.services.exports.pod.documents import State
 
 CATEGORY = "exposures"
@@ -24,11 +24,11 @@ OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity !
 
 ON_LINKS = frozenset({"proxies_no_response", "proxies_handshakes_failing", "requests_failing", "requests_slow"})
 CAUSED_BY: dict[str, tuple[str, ...]] = {
-    **dict.fromkeys(ON_LINKS, origins.LINK),
-    "proxies_cannot_renew": origins.QUERIES,
-    "proxies_certificate_expired": origins.SERVERS,
-    "proxies_consul_failed": origins.SERVERS,
-    "proxies_not_ready": origins.NODE,
+    **dict.fromkeys(ON_LINKS, health_check.LINK_FAULTS),
+    "proxies_cannot_renew": health_check.QUERY_FAULTS,
+    "proxies_certificate_expired": health_check.SERVER_FAULTS,
+    "proxies_consul_failed": health_check.SERVER_FAULTS,
+    "proxies_not_ready": health_check.NODE_FAULTS,
 }
 """The checks whose failure explains a cause of an exposure."""
 
@@ -93,7 +93,7 @@ def _find_export_problems(observation: Observation) -> Problems:
                 severity=severity,
                 subject=each.export,
                 destination=peers.get(each.export, ""),
-                caused_by=origins.LINK if each.export in peers else (),
+                caused_by=health_check.LINK_FAULTS if each.export in peers else (),
             )
 
 

@@ -14,8 +14,8 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState
 from meshkit.clusters.backends.client_protocols import Kube
-from meshkit.mesh.consul import envoy, gateway_refusals
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 
 
@@ -56,8 +56,8 @@ def add(dc: DatacenterState, refusals: Refusals) -> DatacenterState:
 
 
 def _read_refusals(kube: Kube, dc: Datacenter, pod: str) -> Iterator[str]:
-    (page,) = kube.loopback_get(pod, dc.namespace, envoy.ADMIN_PORT, [gateway_refusals.STATS])
-    counters = envoy.parse_counters(page)
+    (page,) = kube.loopback_get(pod, dc.namespace, envoy_admin.ADMIN_PORT, [envoy_admin.REFUSAL_STATS])
+    counters = envoy_admin.parse_counters(page)
     if any(counters.values()):
-        (page,) = kube.loopback_get(pod, dc.namespace, envoy.ADMIN_PORT, [envoy.CLUSTERS])
-        yield from gateway_refusals.describe(counters, envoy.parse_document(page))
+        (page,) = kube.loopback_get(pod, dc.namespace, envoy_admin.ADMIN_PORT, [envoy_admin.CLUSTERS])
+        yield from envoy_admin.describe_refusals(counters, envoy_admin.parse_document(page))

@@ -10,7 +10,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.deploy.outcomes import ReleaseStatus
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.mesh.checks.anonymous_access import TestedState
+from meshkit.mesh.checks.access_checks import TestedState
 from meshkit.probes.nodes.node_report import NodeReport
 
 

@@ -7,7 +7,7 @@ from collections import defaultdict
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.deploy.outcomes import RUNNING
 from meshkit.diagnosis.health.observation import Observation
-from meshkit.mesh.checks.check import Check
+from meshkit.mesh.checks.health_check import Check
 
 
 def _find_incomplete(observation: Observation) -> Problems:

@@ -10,9 +10,9 @@ from typing import TypeVar
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.health.observation import Observation, Unreadable
 from meshkit.diagnosis.health.paths import MIN_FAILURES, WORKING, AgentResults, Path
-from meshkit.mesh.checks import origins
-from meshkit.mesh.checks.check import Check
-from meshkit.mesh.consul.names import probe_service
+from meshkit.mesh.checks import health_check
+from meshkit.mesh.checks.health_check import Check
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.inventory import NOT_READY, SILENT
 from meshkit.probes.nodes.node_report import NodeReport, describe_untested
@@ -166,7 +166,7 @@ def _describe_path(path: Path, text: str, *, subject: str = "") -> Problem:
         subject=subject or f"{path.source} → {path.destination}",
         destination=path.destination,
         since=path.since,
-        caused_by=origins.GATEWAYS,
+        caused_by=health_check.GATEWAY_FAULTS,
     )
 
 

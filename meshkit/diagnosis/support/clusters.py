@@ -17,8 +17,8 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.diagnosis.support.document import File, UnavailableItem
-from meshkit.mesh.consul import envoy
-from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE
 
@@ -34,12 +34,12 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 OMITTED_FIELDS = frozenset({"managedFields", LAST_APPLIED})
 
 FILES = {
-    "server_info.json": envoy.SERVER_INFO,
-    "certs.json": envoy.CERTS,
-    "clusters.json": envoy.CLUSTERS,
+    "server_info.json": envoy_admin.SERVER_INFO,
+    "certs.json": envoy_admin.CERTS,
+    "clusters.json": envoy_admin.CLUSTERS,
     "listeners.json": "/listeners?format=json",
-    "stats.json": envoy.STATS,
-    "config_dump.json": envoy.CONFIG,
+    "stats.json": envoy_admin.STATS,
+    "config_dump.json": envoy_admin.CONFIG,
 }
 """Path on the admin interface for each file."""
 
@@ -232,7 +232,7 @@ def _format_event(event: Mapping[str, Any]) -> str:
 def read_envoys(context: Context, dc: Datacenter) -> Iterator[File | UnavailableItem]:
     """Yield the files of all Envoys in the federation's namespace."""
     try:
-        pods = [pod for pod in context.kube[dc.name].list("Pod", dc.namespace) if envoy.has_envoy(pod)]
+        pods = [pod for pod in context.kube[dc.name].list("Pod", dc.namespace) if envoy_admin.has_envoy(pod)]
     except MeshkitError as error:
         yield UnavailableItem(f"envoy/{dc.name}", error.message)
         return
@@ -244,7 +244,7 @@ def read_envoys(context: Context, dc: Datacenter) -> Iterator[File | Unavailable
 def _read_envoy(context: Context, dc: Datacenter, pod: str) -> Iterator[File | UnavailableItem]:
     place = f"envoy/{dc.name}/{pod}"
     try:
-        answers = context.kube[dc.name].loopback_get(pod, dc.namespace, envoy.ADMIN_PORT, tuple(FILES.values()))
+        answers = context.kube[dc.name].loopback_get(pod, dc.namespace, envoy_admin.ADMIN_PORT, tuple(FILES.values()))
     except MeshkitError as error:
         yield UnavailableItem(place, error.message)
         return

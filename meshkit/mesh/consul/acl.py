@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.mesh.consul.names import GATEWAY, probe_service
+from meshkit.mesh.consul.consul_names import GATEWAY, probe_service
 
 SERVER_DESCRIPTION = "Server Token for "
 """Start of the description of tokens that the official chart creates for the primary's servers.

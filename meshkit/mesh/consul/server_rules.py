@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.consul import metrics
-from meshkit.mesh.consul.names import DNS_PORT, HTTPS_PORT, OFFICIAL_GRPC_PORT
+from meshkit.mesh.consul import common_values
+from meshkit.mesh.consul.consul_names import DNS_PORT, HTTPS_PORT, OFFICIAL_GRPC_PORT
 
 SERVER_LABELS = {"app": "consul", "component": "server"}
 LIGHT_GRPC_PORT = 8503
@@ -60,7 +60,9 @@ def create_for_official_chart(datacenter: Datacenter) -> list[Manifest]:
     ]
     if injected := list(_select_injected(datacenter)):
         rules.append({"from": injected, "ports": _list_ports(HTTPS_PORT, OFFICIAL_GRPC_PORT)})
-    if metrics.is_set(datacenter, "enabled") and metrics.is_set(datacenter, "enableAgentMetrics"):
+    if common_values.has_metrics_value(datacenter, "enabled") and common_values.has_metrics_value(
+        datacenter, "enableAgentMetrics"
+    ):
         given = get_value(datacenter.probe, "monitoring.namespaces")
         scrapers = ["kube-system", *(["monitoring"] if given is None else given)]
         rules.append({"from": [_select_namespaces(scrapers)], "ports": _list_ports(HTTPS_PORT)})

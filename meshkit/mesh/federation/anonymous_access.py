@@ -17,8 +17,8 @@ from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import AnonymousRequest
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.mesh.checks.anonymous_access import Answer
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.checks.access_checks import Answer
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 
 REQUESTS: tuple[AnonymousRequest, ...] = ("tokens", "snapshot", "catalog write", "certificate")

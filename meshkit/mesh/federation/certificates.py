@@ -10,10 +10,10 @@ from typing import Literal
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.consul import envoy, names
+from meshkit.mesh.consul import consul_names, envoy_admin
 from meshkit.mesh.federation import stored_certificates
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 OVERDUE = 0.1
 """The remaining share of a proxy certificate's lifetime below which the renewal is overdue.
@@ -63,15 +63,15 @@ def _read_secrets(context: Context, dc: Datacenter) -> Iterator[Certificate]:
     """Yield the CAs that the datacenter trusts, and the certificate of its Consul servers."""
     stored = stored_certificates.read(context.kube[dc.name], dc)
     yield from _parse(dc, "meshkit", "ca", stored.ca)
-    yield from _parse(dc, names.SERVERS, "server", stored.server)
+    yield from _parse(dc, consul_names.SERVERS, "server", stored.server)
 
 
 def _read_mesh_authorities(context: Context, dc: Datacenter) -> Iterator[Certificate]:
     """Yield Consul's CAs for sidecars and gateways. Secondary datacenters have an intermediate CA."""
     for root in context.consul(dc.name).ca_roots().get("Roots") or ():
-        yield from _parse(dc, names.CONSUL_RELEASE, "mesh-ca", root["RootCert"])
+        yield from _parse(dc, consul_names.CONSUL_RELEASE, "mesh-ca", root["RootCert"])
         for intermediate in root.get("IntermediateCerts") or ():
-            yield from _parse(dc, names.CONSUL_RELEASE, "mesh-intermediate", intermediate)
+            yield from _parse(dc, consul_names.CONSUL_RELEASE, "mesh-intermediate", intermediate)
 
 
 def _read_proxies(context: Context, dc: Datacenter) -> Iterator[Certificate | MeshkitError]:
@@ -81,11 +81,11 @@ def _read_proxies(context: Context, dc: Datacenter) -> Iterator[Certificate | Me
         name = str(pod["metadata"]["name"])
         # Pods that are being deleted keep running for a while after their Envoy has ended.
         is_running = pod["status"].get("phase") == "Running" and not pod["metadata"].get("deletionTimestamp")
-        if not envoy.has_envoy(pod) or not is_running:
+        if not envoy_admin.has_envoy(pod) or not is_running:
             continue
         try:
-            (text,) = kube.loopback_get(name, dc.namespace, envoy.ADMIN_PORT, (envoy.CERTS,))
-            leaf = envoy.parse_leaf(envoy.parse_document(text))
+            (text,) = kube.loopback_get(name, dc.namespace, envoy_admin.ADMIN_PORT, (envoy_admin.CERTS,))
+            leaf = envoy_admin.parse_leaf(envoy_admin.parse_document(text))
         except MeshkitError as error:
             yield error
         else:
@@ -102,7 +102,7 @@ def _read_proxies(context: Context, dc: Datacenter) -> Iterator[Certificate | Me
 
 def _parse(dc: Datacenter, owner: str, kind: Kind, text: str) -> Iterator[Certificate]:
     """Yield each certificate in a PEM text."""
-    for info in inspect.inspect_all(text):
+    for info in certs.inspect_all(text):
         yield Certificate(
             datacenter=dc.name,
             owner=owner,

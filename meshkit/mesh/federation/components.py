@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR
 
@@ -25,9 +25,11 @@ class Workload:
     optional: str = ""
 
 
-SERVERS = Workload("StatefulSet", names.SERVERS, title="server", selector=names.SERVER_SELECTOR)
-GATEWAYS = Workload("Deployment", names.GATEWAY, title="mesh gateway", selector=names.GATEWAY_SELECTOR)
-PROBES = Workload("Deployment", names.PROBE, title="mesh probe", selector=PROBE_SELECTOR, optional=AGENT_CONTAINER)
+SERVERS = Workload("StatefulSet", consul_names.SERVERS, title="server", selector=consul_names.SERVER_SELECTOR)
+GATEWAYS = Workload("Deployment", consul_names.GATEWAY, title="mesh gateway", selector=consul_names.GATEWAY_SELECTOR)
+PROBES = Workload(
+    "Deployment", consul_names.PROBE, title="mesh probe", selector=PROBE_SELECTOR, optional=AGENT_CONTAINER
+)
 
 
 def has_object(context: Context, datacenter: Datacenter, kind: str, name: str) -> bool:

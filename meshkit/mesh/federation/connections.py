@@ -23,7 +23,7 @@ from meshkit.clusters.backends.observer_client import ObserverClient, Response
 from meshkit.clusters.concurrent_calls import Once
 from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards, connect_on_use
-from meshkit.mesh.consul.names import HTTPS_PORT, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import HTTPS_PORT, SERVER_SELECTOR
 from meshkit.mesh.federation import consul_access
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.pod_rules import is_mesh_pod

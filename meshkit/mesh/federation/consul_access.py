@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki.material import Token
+from meshkit.mesh.pki.secret_types import Token
 
 
 @dataclass(frozen=True)
@@ -42,20 +42,20 @@ def read_credentials(state: State, federation: Federation, kube: Mapping[str, Ku
         return found
     primary = federation.primary
     try:
-        token = _read(kube[primary.name], names.TOKENS["bootstrap"], primary.namespace, "token")
+        token = _read(kube[primary.name], consul_names.TOKENS["bootstrap"], primary.namespace, "token")
     except UnreachableError as error:
         error.hint = (
             "copy the state directory to this machine, or restore the connection to the primary's cluster, "
             "which stores Consul's management token"
         )
         raise
-    certificate = _read(kube[primary.name], names.CA, primary.namespace, "tls.crt")
+    certificate = _read(kube[primary.name], consul_names.CA, primary.namespace, "tls.crt")
     return Credentials(Token.parse(token), certificate)
 
 
 def read_ca_certificate(state: State, datacenter: Datacenter, kube: Mapping[str, Kube]) -> str:
     """Read the CA certificate from the state directory or from any datacenter's cluster."""
-    return state.ca_certificate() or _read(kube[datacenter.name], names.CA, datacenter.namespace, "tls.crt")
+    return state.ca_certificate() or _read(kube[datacenter.name], consul_names.CA, datacenter.namespace, "tls.crt")
 
 
 def _read(kube: Kube, name: str, namespace: str, key: str) -> str:

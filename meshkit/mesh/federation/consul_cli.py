@@ -17,7 +17,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import is_ready, kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.node_states import get_lost_node
-from meshkit.mesh.consul.names import DOMAIN, HTTPS_PORT, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import DOMAIN, HTTPS_PORT, SERVER_SELECTOR
 from meshkit.mesh.federation.consul_access import read_credentials
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.server_reload import SERVER_CONTAINER

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import gateway, images, metrics, placement
-from meshkit.mesh.consul.names import CA, CONSUL_RELEASE, probe_service
-from meshkit.mesh.consul.values import Values, refer_to_token, upstream_ports
+from meshkit.mesh.consul import common_values, gateway_service, mesh_images, pod_placement
+from meshkit.mesh.consul.common_values import Values, refer_to_token, upstream_ports
+from meshkit.mesh.consul.consul_names import CA, CONSUL_RELEASE, probe_service
 from meshkit.mesh.federation.charts.choice import get_chart
 
 SCHEDULE_IMAGES = ("imagePython", "imagePullPolicy", "imagePullSecrets")
@@ -47,14 +47,14 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str, k
             "primary": federation.primary.name,
             "gateway": _create_gateway_values(federation, datacenter),
         },
-        **metrics.create_probe_values(datacenter, server_token=get_chart(federation).metrics_token),
+        **common_values.create_monitoring_values(datacenter, server_token=get_chart(federation).metrics_token),
     }
     return merge_values(values, datacenter.probe)
 
 
 def _create_gateway_values(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the keeper's values for the mesh gateway's address."""
-    values: Values = {"followService": gateway.is_from_service(datacenter)}
+    values: Values = {"followService": gateway_service.is_from_service(datacenter)}
     if get_chart(federation).gateways.can_move:
         values |= {"registers": True, "aclToken": refer_to_token("mesh-gateway")}
     return values
@@ -67,7 +67,7 @@ def schedule_values(federation: Federation, datacenter: Datacenter, archive: str
     return {
         **ours,
         **theirs,
-        **placement.get_probe_values(datacenter),
+        **pod_placement.get_probe_values(datacenter),
         "source": datacenter.name,
         "service": probe_service(datacenter.name),
         "consulName": CONSUL_RELEASE,
@@ -89,12 +89,12 @@ def choose_probe_images(federation: Federation, datacenter: Datacenter) -> Value
 def get_probe_images(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the probe chart's values for images from a mirror, and for those that differ from its defaults."""
     chart = get_chart(federation)
-    envoy = images.get_envoy_image(datacenter, chart.values.get_consul_version(federation, datacenter))
+    envoy = mesh_images.get_envoy_image(datacenter, chart.values.get_consul_version(federation, datacenter))
     chosen = {}
-    if federation.image_registry or envoy != images.ENVOY:
-        chosen["image"] = f"{federation.image_registry or images.DEFAULT}/{envoy}"
+    if federation.image_registry or envoy != mesh_images.ENVOY:
+        chosen["image"] = f"{federation.image_registry or mesh_images.DEFAULT}/{envoy}"
     if consul := chart.values.get_probe_consul_image(federation, datacenter):
         chosen["imageConsul"] = consul
     if federation.image_registry:
-        chosen["imagePython"] = images.get_python_image(federation)
+        chosen["imagePython"] = mesh_images.get_python_image(federation)
     return chosen

@@ -15,12 +15,12 @@ from meshkit.base.model.federation_state import Deadline, RenewalState, find_fir
 from meshkit.clusters.backends.client_protocols import Consul, Kube, Ref
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.clusters.pod_problems import PodError
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import stored_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.stored_certificates import StoredCertificates
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.series import find_last_end
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.authority import find_last_end
 
 KEEPER_START_S = 30.0
 """Seconds that ``federate`` waits for a keeper at its end. The mesh works without it, also without its image."""
@@ -32,10 +32,10 @@ def read_renewal(kube: Kube, datacenter: Datacenter, stored: StoredCertificates,
     problem = find_keeper_problem(kube, datacenter)
     if not stored.ca or not stored.server:
         return RenewalState(keeper_problem=problem)
-    end = inspect.inspect(stored.server).not_after
+    end = certs.inspect(stored.server).not_after
     if future_end and datacenter.has_keeper and not problem:
         end = max(end, future_end)
-    if any(end == each.not_after for each in inspect.inspect_all(stored.ca)):
+    if any(end == each.not_after for each in certs.inspect_all(stored.ca)):
         deadline = Deadline(end, "the CA", "meshkit rotate ca")
     else:
         deadline = Deadline(end, f"the last server certificate of {datacenter.name}", "meshkit rotate certificates")
@@ -47,7 +47,7 @@ def limit_to_served(state: RenewalState, consul: Consul, datacenter: Datacenter)
     if not state.keeper_problem or state.deadline is None:
         return state
     try:
-        end = inspect.inspect(consul.certificate()).not_after
+        end = certs.inspect(consul.certificate()).not_after
     except MeshkitError:
         return replace(state, deadline=None)
     served = Deadline(end, f"the running servers' certificate in {datacenter.name}", "meshkit federate")
@@ -62,7 +62,7 @@ def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
         return None
     for root in roots:
         if root["Active"]:
-            return Deadline(inspect.inspect(root["RootCert"]).not_after, "the mesh CA", "meshkit rotate mesh-ca")
+            return Deadline(certs.inspect(root["RootCert"]).not_after, "the mesh CA", "meshkit rotate mesh-ca")
     return None
 
 
@@ -87,11 +87,11 @@ def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadl
             datacenter.name,
             lambda: find_keeper_problem(kube, datacenter),
             timeout_s=min(KEEPER_START_S, context.timeout_s),
-            pods={datacenter.name: f"app={names.KEEPER}"},
+            pods={datacenter.name: f"app={consul_names.KEEPER}"},
         )
     state = read_renewal(kube, datacenter, stored_certificates.read(kube, datacenter), kube.clock())
     if state.keeper_problem:
-        command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{names.KEEPER}"
+        command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{consul_names.KEEPER}"
         text = f"{state.keeper_problem}, so nothing renews the server certificate. To find the cause, run: {command}"
         context.observe(Note(text, datacenter.name))
     if state.lacks_certificates:
@@ -104,7 +104,7 @@ def find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
     """Return why the keeper renews no certificates, unless the user has turned it off."""
     if not datacenter.has_keeper:
         return ""
-    keeper = kube.get(Ref("Deployment", names.KEEPER, datacenter.namespace))
+    keeper = kube.get(Ref("Deployment", consul_names.KEEPER, datacenter.namespace))
     if keeper is None:
         return "the keeper is not installed"
     if get_value(keeper, "spec.replicas") == 0:

@@ -12,12 +12,11 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import manifests, server_names
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect, profiles
-from meshkit.mesh.pki.authority import Authority
-from meshkit.mesh.pki.series import Series, compute_end, find_end
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.authority import Authority, Series, compute_series_end, find_series_end
 
 WHAT = "future server certificates"
 
@@ -44,7 +43,7 @@ def replace(context: Context, datacenter: Datacenter, now: datetime) -> None:
     if not datacenter.has_keeper:
         kube.delete(_get_ref(datacenter))
     elif authority := _find_authority(context, datacenter):
-        profile = profiles.load("server")
+        profile = certs.load_profile("server")
         name = profile.common_name.format(datacenter=datacenter.name)
         series = Series.issue(authority, profile, server_names.create_sans(profile, datacenter), name, now)
         kube.apply(manifests.create_future_secret(datacenter, series))
@@ -53,7 +52,7 @@ def replace(context: Context, datacenter: Datacenter, now: datetime) -> None:
 def restore(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> None:
     """Write a backup's certificates to a cluster that has none, if the federation still trusts their CA."""
     kube = context.kube[datacenter.name]
-    is_trusted = find_end(series.dump(), context.state.ca_certificate() or "", now) is not None
+    is_trusted = find_series_end(series.dump(), context.state.ca_certificate() or "", now) is not None
     if is_trusted and datacenter.has_keeper and not read(kube, datacenter).pairs:
         kube.apply(manifests.create_future_secret(datacenter, series))
 
@@ -61,15 +60,15 @@ def restore(context: Context, datacenter: Datacenter, series: Series, now: datet
 def _find_fault(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> str:
     """Return why a series must be replaced. It may get shorter by the lifetime of one certificate."""
     ca = context.state.ca_certificate() or ""
-    end = find_end(series.dump(), ca, now)
+    end = find_series_end(series.dump(), ca, now)
     current = series.find_current(now)
     if end is None or current is None:
         return "expired, or not signed by the federation's CA"
-    profile = profiles.load("server")
-    if end < min(compute_end(profile, now) - profile.validity, inspect.inspect(ca).not_after):
+    profile = certs.load_profile("server")
+    if end < min(compute_series_end(profile, now) - profile.validity, certs.inspect(ca).not_after):
         return f"the last one expires on {end:%Y-%m-%d}"
     sans = server_names.create_sans(profile, datacenter)
-    return "; ".join(inspect.find_faults(current[0], sans, ca, now, renew_below=0))
+    return "; ".join(certs.find_faults(current[0], sans, ca, now, renew_below=0))
 
 
 def _find_authority(context: Context, datacenter: Datacenter) -> Authority | None:
@@ -81,7 +80,7 @@ def _find_authority(context: Context, datacenter: Datacenter) -> Authority | Non
             return None
         raise
     server = context.state.server_certificate(datacenter.name)
-    if authority and server and not inspect.is_issued_by(server[0], authority.certificate_pem):
+    if authority and server and not certs.is_issued_by(server[0], authority.certificate_pem):
         return None
     return authority
 
@@ -92,4 +91,4 @@ def _read_text(kube: Kube, datacenter: Datacenter) -> str:
 
 
 def _get_ref(datacenter: Datacenter) -> Ref:
-    return Ref("Secret", names.FUTURE_CERTS, datacenter.namespace)
+    return Ref("Secret", consul_names.FUTURE_CERTS, datacenter.namespace)

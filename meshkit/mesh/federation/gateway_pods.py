@@ -7,7 +7,7 @@ from contextlib import suppress
 from meshkit.base.errors import NotFoundError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 
 DRAINING_LABEL = "meshkit.dev/draining"

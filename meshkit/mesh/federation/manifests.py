@@ -10,10 +10,10 @@ from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, find_difference
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul import acl, gateway, names
+from meshkit.mesh.consul import acl, consul_names, gateway_service
 from meshkit.mesh.federation.state.secrets import FederationSecrets
-from meshkit.mesh.pki.material import PrivateKey
-from meshkit.mesh.pki.series import Series
+from meshkit.mesh.pki.authority import Series
+from meshkit.mesh.pki.secret_types import PrivateKey
 
 FEDERATION_CONFIGMAP = "meshkit-federation"
 PUBLIC_FLAG = "has_public_state"
@@ -69,7 +69,7 @@ def create_gateway_service(datacenter: Datacenter, found: Manifest | None, *, ea
     With ``early``, pods get traffic before they are ready. Raise MeshkitError if an internal load balancer could
     become public.
     """
-    if found and gateway.needs_new_load_balancer(datacenter, found):
+    if found and gateway_service.needs_new_load_balancer(datacenter, found):
         found = None
     spec: dict[str, object] = {
         "type": "LoadBalancer",
@@ -79,18 +79,18 @@ def create_gateway_service(datacenter: Datacenter, found: Manifest | None, *, ea
                 "name": "gateway",
                 "protocol": "TCP",
                 "port": datacenter.gateway_port,
-                "targetPort": names.GATEWAY_CONTAINER_PORT,
+                "targetPort": consul_names.GATEWAY_CONTAINER_PORT,
             }
         ],
     }
-    if service_class := gateway.get_service_class(datacenter, found):
+    if service_class := gateway_service.get_service_class(datacenter, found):
         spec["loadBalancerClass"] = service_class
     if early:
         spec["publishNotReadyAddresses"] = True
     if datacenter.gateway_source_ranges:
         spec["loadBalancerSourceRanges"] = list(datacenter.gateway_source_ranges)
-    service = create_object("Service", names.GATEWAY_SERVICE, datacenter) | {"spec": spec}
-    annotations = gateway.service_annotations(datacenter, found)
+    service = create_object("Service", consul_names.GATEWAY_SERVICE, datacenter) | {"spec": spec}
+    annotations = gateway_service.service_annotations(datacenter, found)
     if annotations:
         service["metadata"]["annotations"] = annotations
     return service
@@ -117,21 +117,21 @@ def create_shared_secrets(
     """Create the Secrets whose values belong to the whole federation: the gossip key and ACL tokens."""
     needed = tokens.primary if datacenter.primary else tokens.secondary
     return (
-        _secret(names.GOSSIP, datacenter, {"key": held.gossip.reveal()}),
-        *(_secret(names.TOKENS[name], datacenter, {"token": held.tokens[name].reveal()}) for name in needed),
+        _secret(consul_names.GOSSIP, datacenter, {"key": held.gossip.reveal()}),
+        *(_secret(consul_names.TOKENS[name], datacenter, {"token": held.tokens[name].reveal()}) for name in needed),
     )
 
 
 def create_ca_secret(datacenter: Datacenter, certificates: str) -> Manifest:
     """Create the Secret with the trusted CA certificates in PEM."""
-    return _secret(names.CA, datacenter, {"tls.crt": certificates})
+    return _secret(consul_names.CA, datacenter, {"tls.crt": certificates})
 
 
 def create_server_secret(datacenter: Datacenter, server: tuple[str, PrivateKey]) -> Manifest:
     """Create the Secret with the servers' certificate (PEM) and key."""
     certificate, key = server
     return _secret(
-        names.SERVER_CERT, datacenter, {"tls.crt": certificate, "tls.key": key.reveal()}, "kubernetes.io/tls"
+        consul_names.SERVER_CERT, datacenter, {"tls.crt": certificate, "tls.key": key.reveal()}, "kubernetes.io/tls"
     )
 
 
@@ -141,7 +141,7 @@ def create_future_secret(datacenter: Datacenter, series: Series) -> Manifest:
     for number, (certificate, key) in enumerate(series.pairs):
         data[f"{number:03}.crt"] = certificate
         data[f"{number:03}.key"] = key.reveal()
-    return _secret(names.FUTURE_CERTS, datacenter, data)
+    return _secret(consul_names.FUTURE_CERTS, datacenter, data)
 
 
 def needs_apply(wanted: Manifest, found: Manifest | None) -> bool:

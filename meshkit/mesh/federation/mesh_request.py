@@ -9,8 +9,8 @@ from meshkit.base.errors import NoResponseError, UnreachableError
 from meshkit.base.kubernetes import is_ready_without
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.consul.names import probe_service
-from meshkit.mesh.consul.values import upstream_ports
+from meshkit.mesh.consul.common_values import upstream_ports
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR
 

@@ -20,11 +20,11 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.node_states import get_lost_node
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBES_OBJECTS
 
-PROGRAMS = (PROBES_OBJECTS, f"app={names.KEEPER}")
+PROGRAMS = (PROBES_OBJECTS, f"app={consul_names.KEEPER}")
 """Selectors for the mesh probe, the jobs of schedules and the keeper. They read their files for each connection."""
 
 SYNC_ANNOTATION = "meshkit.dev/synced-at"

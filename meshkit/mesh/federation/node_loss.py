@@ -17,7 +17,7 @@ from meshkit.base.model.federation_state import LostNode, describe_lost_nodes, m
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.node_states import list_lost_nodes
-from meshkit.mesh.consul.names import MESH_SELECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import MESH_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.pod_rules import PROXY_SELECTOR
 

@@ -31,14 +31,14 @@ from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest, R
 from meshkit.clusters.concurrent_calls import Call, call_all, call_each, call_together
 from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
 from meshkit.clusters.wrappers import shared_reads
-from meshkit.mesh.consul import acl, config_entries, failover, gateway, internal_gateway
+from meshkit.mesh.consul import acl, config_entries, failover_entries, gateway_service
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
-from meshkit.mesh.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
-from meshkit.mesh.consul.running_envoys import list_envoys
+from meshkit.mesh.consul.consul_names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
+from meshkit.mesh.consul.mesh_images import list_envoys
 from meshkit.mesh.federation import advertised_address, deadlines, markers, stored_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.server_versions import find_oldest_version
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 Drift = Callable[[Datacenter], tuple[str, ...]]
 
@@ -206,13 +206,13 @@ def _read_gateway(context: Context, kube: Kube, dc: Datacenter, pods: Sequence[M
         ready=max(0, deployment.get("status", {}).get("readyReplicas", 0) - sum(map(was_ready, pods))),
         desired=deployment["spec"].get("replicas", 0),
         resolved=_resolve(context, address),
-        exposed_at=internal_gateway.find_public_address(service, context.resolve) if dc.gateway_internal else "",
+        exposed_at=gateway_service.find_public_address(service, context.resolve) if dc.gateway_internal else "",
     )
 
 
 def _resolve(context: Context, address: str) -> tuple[str, ...]:
     """Return the IP addresses for a gateway's address, which can be a host name or empty."""
-    if gateway.is_hostname(address):
+    if gateway_service.is_hostname(address):
         return context.resolve(address)
     return (address,) if address else ()
 
@@ -220,9 +220,9 @@ def _resolve(context: Context, address: str) -> tuple[str, ...]:
 def _inspect_certificates(ca: str, server: str, now: datetime) -> Iterator[CertificateState]:
     for name, pem in ((CA, ca), (SERVER_CERT, server)):
         if pem:
-            info = inspect.inspect(pem)
+            info = certs.inspect(pem)
             is_server = name == SERVER_CERT
-            faults = tuple(inspect.find_faults(pem, info.sans, ca, now, renew_below=0)) if is_server else ()
+            faults = tuple(certs.find_faults(pem, info.sans, ca, now, renew_below=0)) if is_server else ()
             yield CertificateState(
                 name, not_before=info.not_before, not_after=info.not_after, fingerprint=info.fingerprint, faults=faults
             )
@@ -258,11 +258,11 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
         catalogs=catalogs,
         unavailable=unavailable,
         advertised={
-            name: frozenset(host_port(*gateway.get_registered_address(entry)) for entry in entries)
+            name: frozenset(host_port(*gateway_service.get_registered_address(entry)) for entry in entries)
             for name, entries in gateways.items()
         },
         wan_addresses={member.name: member.address for member in members},
-        failovers=failover.parse(defaults, resolvers),
+        failovers=failover_entries.parse(defaults, resolvers),
         accessible=frozenset(allowed | {name for _, name in config_entries.find_permission_pairs(rules)}),
         version=find_oldest_version(members, dc.name),
         ca_deadline=deadline,

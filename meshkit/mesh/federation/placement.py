@@ -17,8 +17,8 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.node_states import list_lost_nodes
 from meshkit.clusters.spreading import ClusterNodes
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
-from meshkit.mesh.consul.running_envoys import list_envoys
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.mesh_images import list_envoys
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context, find_datacenter
 

@@ -6,7 +6,7 @@ from meshkit.base.kubernetes import get_labels
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.pod_problems import PodRules
-from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_RELEASE
 
 PROXY_SELECTOR = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.consul.names import DOMAIN
-from meshkit.mesh.pki.profiles import DNS_NAME, CertProfile, Sans
+from meshkit.mesh.consul.consul_names import DOMAIN
+from meshkit.mesh.pki.certs import DNS_NAME, CertProfile, Sans
 
 
 def create_sans(profile: CertProfile, datacenter: Datacenter) -> Sans:

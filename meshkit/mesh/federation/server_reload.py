@@ -13,10 +13,10 @@ from meshkit.base.kubernetes import get_name, is_ready, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.node_states import get_lost_node
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import mounted_secrets
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 SYNC_S = 1.0
 """Seconds for the kubelet to update the files of a pod after a change of the pod's annotations."""
@@ -55,7 +55,7 @@ def reload_servers(context: Context, task: str, datacenter: Datacenter) -> None:
 
 def reload_ca(context: Context, task: str, datacenter: Datacenter) -> None:
     """Make all running servers trust the CA certificates in their datacenter's Secret, and wait until they do."""
-    mounted_secrets.update(context, task, datacenter, [names.CA], [names.SERVER_SELECTOR])
+    mounted_secrets.update(context, task, datacenter, [consul_names.CA], [consul_names.SERVER_SELECTOR])
     for pod in list_running_servers(context, datacenter):
         context.server(datacenter.name, pod).reload()
 
@@ -76,13 +76,13 @@ def find_outdated_servers(context: Context, datacenter: Datacenter) -> tuple[str
 
     Skip servers on lost nodes. Raise UnreachableError if another running server doesn't respond.
     """
-    secret = context.kube[datacenter.name].get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
-    wanted = inspect.inspect(secret_text(secret, "tls.crt")).fingerprint
+    secret = context.kube[datacenter.name].get(Ref("Secret", consul_names.SERVER_CERT, datacenter.namespace))
+    wanted = certs.inspect(secret_text(secret, "tls.crt")).fingerprint
     running = (pod for pod in _list_servers(context, datacenter) if _is_running(pod) and not get_lost_node(pod))
     return tuple(
         pod
         for pod in map(get_name, running)
-        if inspect.inspect(context.server(datacenter.name, pod).certificate()).fingerprint != wanted
+        if certs.inspect(context.server(datacenter.name, pod).certificate()).fingerprint != wanted
     )
 
 
@@ -97,13 +97,13 @@ def _list_lost_servers(context: Context, datacenter: Datacenter) -> tuple[str, .
 
 def _list_servers(context: Context, datacenter: Datacenter) -> list[Manifest]:
     """Return the pods that mount the Secret with the certificate. Before the adoption, pods mount another Secret."""
-    found = context.kube[datacenter.name].list("Pod", datacenter.namespace, selector=names.SERVER_SELECTOR)
+    found = context.kube[datacenter.name].list("Pod", datacenter.namespace, selector=consul_names.SERVER_SELECTOR)
     return [pod for pod in found if _mounts_certificate(pod)]
 
 
 def _mounts_certificate(pod: Manifest) -> bool:
     secrets = (volume.get("secret") or {} for volume in pod["spec"].get("volumes") or ())
-    return any(secret.get("secretName") == names.SERVER_CERT for secret in secrets)
+    return any(secret.get("secretName") == consul_names.SERVER_CERT for secret in secrets)
 
 
 def _is_running(pod: Manifest) -> bool:

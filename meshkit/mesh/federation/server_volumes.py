@@ -18,7 +18,7 @@ from meshkit.base.model.federation_state import DatacenterState, FullVolume
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.node_states import get_lost_node
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 
 CONTAINER = "consul"

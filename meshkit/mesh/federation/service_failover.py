@@ -13,9 +13,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import ServiceFailover
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.consul import failover
+from meshkit.mesh.consul import failover_entries
 from meshkit.mesh.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import compare_and_set, primary_guards
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
@@ -47,7 +47,7 @@ def _read_anywhere(context: Context, request: Callable[[Consul], T]) -> T:
 
 def read(consul: Consul) -> tuple[ServiceFailover, ...]:
     """Return the failover settings of all services from one datacenter."""
-    return failover.parse(consul.config_entries(PROXY_DEFAULTS), consul.config_entries(RESOLVER))
+    return failover_entries.parse(consul.config_entries(PROXY_DEFAULTS), consul.config_entries(RESOLVER))
 
 
 def check_versions(context: Context) -> None:
@@ -55,7 +55,7 @@ def check_versions(context: Context) -> None:
     members = _read_anywhere(context, lambda consul: consul.wan_members())
     names = (dc.name for dc in context.federation.datacenters)
     versions = {name: find_oldest_version(members, name) for name in names}
-    if problems := list(failover.find_version_problems(versions)):
+    if problems := list(failover_entries.find_version_problems(versions)):
         raise problems[0]
 
 
@@ -95,14 +95,14 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
     _check_resolver(entries, service, is_managed=service in managed)
 
     def add_service(_: str, entry: Manifest | None) -> Manifest | None:
-        known = failover.get_services(entry)
+        known = failover_entries.get_services(entry)
         renews = get_chart(context.federation).gateways.can_drain
-        is_current = service in known and failover.has_renewal(entry) == renews
-        return entry if is_current else failover.with_services(entry, sorted({*known, service}), renews=renews)
+        is_current = service in known and failover_entries.has_renewal(entry) == renews
+        return entry if is_current else failover_entries.with_services(entry, sorted({*known, service}), renews=renews)
 
     def set_targets(_: str, entry: Manifest | None) -> Manifest | None:
-        is_current = entry is not None and failover.get_targets(entry) == wanted.datacenters
-        return entry if is_current else failover.with_targets(entry, service, wanted.datacenters)
+        is_current = entry is not None and failover_entries.get_targets(entry) == wanted.datacenters
+        return entry if is_current else failover_entries.with_targets(entry, service, wanted.datacenters)
 
     if dry_run:
         is_new = compare_and_set.would_rewrite(entries, add_service, GLOBAL, kind=PROXY_DEFAULTS)
@@ -125,12 +125,16 @@ def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
         return True
 
     def remove_service(_: str, entry: Manifest | None) -> Manifest | None:
-        known = failover.get_services(entry)
+        known = failover_entries.get_services(entry)
         others = [name for name in known if name != service]
-        return failover.with_services(entry, others, renews=failover.has_renewal(entry)) if service in known else entry
+        return (
+            failover_entries.with_services(entry, others, renews=failover_entries.has_renewal(entry))
+            if service in known
+            else entry
+        )
 
     def remove_targets(_: str, entry: Manifest | None) -> Manifest | None:
-        return failover.without_targets(entry) if entry and failover.get_targets(entry) else entry
+        return failover_entries.without_targets(entry) if entry and failover_entries.get_targets(entry) else entry
 
     with primary_guards.change_without_lock(context):
         compare_and_set.rewrite(entries, remove_targets, [service], kind=RESOLVER)
@@ -142,7 +146,7 @@ def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
 
 def _read_services(entries: ConfigEntryStore) -> tuple[str, ...]:
     held = entries.read(PROXY_DEFAULTS).get(GLOBAL)
-    return failover.get_services(held.entry if held else None)
+    return failover_entries.get_services(held.entry if held else None)
 
 
 def _check_resolver(entries: ConfigEntryStore, service: str, *, is_managed: bool) -> None:
@@ -154,7 +158,7 @@ def _check_resolver(entries: ConfigEntryStore, service: str, *, is_managed: bool
             f"the service-resolver {service} redirects all requests, so it can't have failover",
             hint="remove Redirect from that service-resolver, or configure failover for the target of the redirect",
         )
-    if failover.has_targets(resolver) and not is_managed:
+    if failover_entries.has_targets(resolver) and not is_managed:
         raise MeshkitError(
             f"the service-resolver {service} already has failover settings that meshkit did not write",
             hint="remove Failover from that service-resolver, then run the command again",

@@ -33,7 +33,7 @@ from meshkit.mesh.federation.state.state_directory import (
     create_conflict_error,
 )
 from meshkit.mesh.federation.state.unfinished import find_unfinished
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 TIMEOUT_S = 8.0
 """The timeout in seconds for reading copies and finding federations. It is longer than the timeout of a connection."""
@@ -156,7 +156,7 @@ def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manif
     certificate = context.state.ca_certificate()
     if identity is None or certificate is None:
         raise create_conflict_error()
-    fingerprint = inspect.inspect(certificate).fingerprint
+    fingerprint = certs.inspect(certificate).fingerprint
     marker = manifests.create_marker(context.federation, datacenter, identity.id, fingerprint)
     marker["data"] |= public_state.create_data(identity, find_unfinished(context.state))
     yield marker

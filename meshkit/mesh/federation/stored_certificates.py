@@ -13,11 +13,11 @@ from meshkit.base.kubernetes import get_name, get_value, is_ready, kubectl, secr
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.mesh.consul import names
-from meshkit.mesh.pki import series
+from meshkit.mesh.consul import consul_names
+from meshkit.mesh.pki import authority
 
 KEEPER_PORT = 9100
-SECRETS = (names.CA, names.SERVER_CERT, names.FUTURE_CERTS)
+SECRETS = (consul_names.CA, consul_names.SERVER_CERT, consul_names.FUTURE_CERTS)
 
 
 class NoKeeperError(MeshkitError):
@@ -43,13 +43,13 @@ def read(kube: Kube, datacenter: Datacenter) -> StoredCertificates:
         return _ask_keeper(kube, datacenter)
     pairs = "".join(secret_text(future, key) for key in sorted(get_value(future, "data") or ()))
     return StoredCertificates(
-        ca=secret_text(ca, "tls.crt"), server=secret_text(server, "tls.crt"), future=series.list_certificates(pairs)
+        ca=secret_text(ca, "tls.crt"), server=secret_text(server, "tls.crt"), future=authority.list_certificates(pairs)
     )
 
 
 def _ask_keeper(kube: Kube, datacenter: Datacenter) -> StoredCertificates:
     """Also ask a keeper that is not ready, because an invalid certificate has that effect."""
-    pods = kube.list("Pod", datacenter.namespace, selector=f"app={names.KEEPER}")
+    pods = kube.list("Pod", datacenter.namespace, selector=f"app={consul_names.KEEPER}")
     running = [pod for pod in pods if get_value(pod, "status.phase") == "Running"]
     if not running:
         raise _create_error(datacenter, "no keeper is running")
@@ -71,7 +71,7 @@ def _ask_keeper(kube: Kube, datacenter: Datacenter) -> StoredCertificates:
 
 
 def _create_error(datacenter: Datacenter, reason: str) -> NoKeeperError:
-    command = f"{kubectl(datacenter.context, datacenter.namespace)} describe pods -l app={names.KEEPER}"
+    command = f"{kubectl(datacenter.context, datacenter.namespace)} describe pods -l app={consul_names.KEEPER}"
     return NoKeeperError(
         f"can't read the certificates without the permission to get Secrets: {reason}",
         hint=f"find out why the keeper doesn't report them: {command}",

@@ -1,7 +1,11 @@
-"""Create the federation's certificate authority (CA) and issue certificates.
+"""Create the federation's certificate authority (CA), store its key, and issue server certificates.
 
 Profiles can't change these security settings: ECDSA, a CA that can't sign other CAs, random serial numbers and
-certificates that expire no later than the CA.
+certificates that expire no later than the CA. The CA is stored as a PEM bundle: its certificate, its key if this
+machine has it, and the old CA's certificate during a rotation.
+
+Clusters don't get the CA key. So meshkit issues a ``Series`` of future server certificates, which follow each other
+for years. Each has its own key. Three overlap at any time, so that a server can miss one renewal.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ import os
 import re
 import textwrap
 from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
 from typing import Literal, Self
@@ -27,9 +32,9 @@ from cryptography.hazmat.primitives.padding import PKCS7
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from meshkit.base.errors import MeshkitError
-from meshkit.mesh.pki.inspect import UNREADABLE, is_issued_by, is_self_signed
-from meshkit.mesh.pki.material import PrivateKey
-from meshkit.mesh.pki.profiles import CertProfile, Sans
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.certs import UNREADABLE, CertProfile, Sans, is_issued_by, is_self_signed
+from meshkit.mesh.pki.secret_types import PrivateKey
 
 CURVES: dict[str, type[ec.EllipticCurve]] = {"secp256r1": ec.SECP256R1, "secp384r1": ec.SECP384R1}
 PASSPHRASE_HINT = "set MESHKIT_CA_PASSPHRASE, or pass --ca-passphrase-file"  # noqa: S105 - names a variable
@@ -288,3 +293,70 @@ def _usage(*, digital_signature: bool = False, key_cert_sign: bool = False, crl_
         encipher_only=False,
         decipher_only=False,
     )
+
+
+OVERLAP = 3
+PAIR = re.compile(
+    r"(-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n)(-----BEGIN [A-Z ]+KEY-----[^-]+-----END .+\n)"
+)
+
+
+@dataclass(frozen=True)
+class Series:
+    """Certificates as PEM with their keys, in the order of their starts."""
+
+    pairs: tuple[tuple[str, PrivateKey], ...] = ()
+
+    @classmethod
+    def issue(cls, authority: Authority, profile: CertProfile, sans: Sans, common_name: str, now: datetime) -> Self:
+        """Issue the profile's number of certificates, or fewer if the CA expires. The first one starts now."""
+        starts = (now + profile.validity * number / OVERLAP for number in range(profile.future))
+        possible = (start for start in starts if start < authority.not_after)
+        return cls(tuple(authority.issue(profile, sans, common_name, start) for start in possible))
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Read the output of ``dump``, without pairs whose certificate or key is damaged."""
+        return cls(tuple((pem, PrivateKey(key)) for pem, key in _find_pairs(text)))
+
+    def dump(self) -> str:
+        """Return all certificates and keys as PEM."""
+        return "".join(f"{pem}{key.reveal()}" for pem, key in self.pairs)
+
+    def find_current(self, now: datetime) -> tuple[str, PrivateKey] | None:
+        """Return the newest certificate that has started, with its key."""
+        return next((pair for pair in reversed(self.pairs) if certs.inspect(pair[0]).not_before <= now), None)
+
+
+def find_series_end(text: str, ca: str, now: datetime) -> datetime | None:
+    """Return until when a dumped series of these CAs is valid without a gap, or None if it is not valid now."""
+    return find_last_end(list_certificates(text), ca, now)
+
+
+def list_certificates(text: str) -> list[str]:
+    """Return the certificates of a dumped series that have their keys.
+
+    This creates no ``PrivateKey``, because redacting the keys of hundreds of clusters would slow down each message.
+    """
+    return [pem for pem, _ in _find_pairs(text)]
+
+
+def find_last_end(certificates: Sequence[str], ca: str, now: datetime) -> datetime | None:
+    """Return the result of ``find_series_end`` for the certificates of a series."""
+    if not certificates or not certs.is_issued_by(certificates[-1], ca):  # one CA signs a whole series
+        return None
+    end = now
+    for info in map(certs.inspect, certificates):
+        if info.not_before <= end:
+            end = max(end, info.not_after)
+    return end if end > now else None
+
+
+def compute_series_end(profile: CertProfile, now: datetime) -> datetime:
+    """Return the end of a series that starts now, unless its CA expires before."""
+    return now + profile.validity * (profile.future - 1) / OVERLAP + profile.validity
+
+
+@lru_cache(maxsize=256)
+def _find_pairs(text: str) -> tuple[tuple[str, str], ...]:
+    return tuple((pem, key) for pem, key in PAIR.findall(text) if certs.is_pair(pem, key))

@@ -11,7 +11,7 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.pod_program import RUNTIME, Program
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.mesh.consul import images, versions
+from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.dns.zone import EXPORTS_PORT, EXPORTS_TTL_S
 from meshkit.services.exports import rights
@@ -104,7 +104,7 @@ def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manife
     yield create_object("PodDisruptionBudget", DNS_SERVER, spec=budget)
     container = pod_specs.create_container(
         "dns",
-        image=f"{federation.image_registry or images.DEFAULT}/{COREDNS}",
+        image=f"{federation.image_registry or mesh_images.DEFAULT}/{COREDNS}",
         command=["/coredns", "-conf", "/dns/Corefile"],
         readinessProbe=_create_readiness(READY_PORT),
     )

@@ -19,7 +19,7 @@ from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.consul.names import CA
+from meshkit.mesh.consul.consul_names import CA
 from meshkit.mesh.federation import compare_and_set, shared_state
 from meshkit.mesh.federation.config_entries import stores
 from meshkit.mesh.federation.context import Context

@@ -14,7 +14,7 @@ from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, Usa
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
-from meshkit.mesh.consul.names import CA
+from meshkit.mesh.consul.consul_names import CA
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET

@@ -9,7 +9,7 @@ from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import documents

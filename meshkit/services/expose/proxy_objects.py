@@ -17,7 +17,7 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.pod_program import RUNTIME, Program
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.expose import proxy_account, proxy_config
 from meshkit.services.expose.planning.objects import create_document, create_import, create_object, create_policy
@@ -160,7 +160,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     """Return the Deployment's spec. The pods have the Python and the placement of the mesh probe."""
     probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
-    init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
+    init, *containers = _create_containers(probe, settings, mesh_images.get_proxy_image(federation, dc))
     agent = containers[-1]
     if federation.is_shared(settings.place):  # all teams can read these pods' UIDs
         agent["env"] = [*agent["env"], {"name": SHARED_VARIABLE, "value": "true"}]

@@ -24,7 +24,7 @@ PROGRAM = Program(
         RUNTIME,
         "meshkit/services/observer/pod/*.py",
         "meshkit/services/expose/pod/proxy_names.py",
-        "meshkit/mesh/consul/names.py",
+        "meshkit/mesh/consul/consul_names.py",
         "meshkit/base/model/observer_protocol.py",
     ),
     is_updated_in_place=True,

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement, Path
-from meshkit.mesh.consul.names import SERVER_CERT
+from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.node_report import NodeReport

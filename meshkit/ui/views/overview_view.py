@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import median
 
 from meshkit.base.model.federation_state import ListedProblem
-from meshkit.mesh.consul.names import SERVER_CERT
+from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.markup import SHOWN, Markup, facts, section, sign, tag
 from meshkit.ui.live_overview import Overview

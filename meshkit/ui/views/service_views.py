@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.mesh.consul.config_entries import ANY, Intention, find_matching_intention
-from meshkit.mesh.consul.names import PROBE
+from meshkit.mesh.consul.consul_names import PROBE
 from meshkit.report.formatting import NOTHING, count
 from meshkit.report.html.markup import Content, Markup, badge, facts, section, sign, table, tag
 from meshkit.ui.background_jobs import Job

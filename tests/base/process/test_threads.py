@@ -22,7 +22,7 @@ READ_RESULTS = {
     "base/process/threads.py": "the pool reads all futures",
     "clusters/backends/helm_command.py": "it reads its only future, and asyncio logs a task's unread exception",
     "clusters/concurrent_calls.py": "each caller reads the future",
-    "mesh/keeper/pod/gateway/moves.py": "it reads all results, and the first exception fails the task",
+    "mesh/keeper/pod/gateway_moves.py": "it reads all results, and the first exception fails the task",
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
     "probes/transport/search_workers.py": "the probe reads the future, unless it has already failed with a timeout",

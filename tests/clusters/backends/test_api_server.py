@@ -21,7 +21,7 @@ from fakes.servers import CertificateFiles, kubeconfig, serve_https
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.mesh.pki.material import GossipKey
+from meshkit.mesh.pki.secret_types import GossipKey
 
 TOKEN = "canary-of-a-token"
 CONTENT = "canary-in-a-secret"

@@ -22,7 +22,7 @@ from meshkit.base.errors import (
 from meshkit.clusters.backends import consul_transport
 from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
 from meshkit.clusters.backends.consul_client import ConsulClient
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 TOKEN = "canary-of-a-token"
 POLICIES = "/v1/acl/policies"
@@ -105,7 +105,7 @@ def test_expired_certificate_can_be_replaced(tmp_path: Path) -> None:
     with api_server(expired, {"/v1/agent/reload": (200, "")}) as url:
         consul = ConsulClient("aks", urlsplit(url).port or 0, TOKEN, str(authority.certificate))
         consul.reload()
-        assert inspect.inspect(consul.certificate()) == inspect.inspect(expired[0].read_text())
+        assert certs.inspect(consul.certificate()) == certs.inspect(expired[0].read_text())
         consul.close()
 
 

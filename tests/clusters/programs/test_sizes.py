@@ -9,7 +9,7 @@ import pytest
 from charts import rendering
 from fakes.federation import described
 from meshkit.base.model.exposure import Place
-from meshkit.mesh.keeper.program import KEEPER
+from meshkit.mesh.keeper.keeper_program import KEEPER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import workloads
 from meshkit.services.expose import proxy_objects

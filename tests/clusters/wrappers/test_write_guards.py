@@ -28,7 +28,7 @@ from meshkit.clusters.lease import Lease
 from meshkit.clusters.protected_objects import RESERVED_SECRETS
 from meshkit.clusters.session import AnySession, Session
 from meshkit.clusters.wrappers.write_guards import GuardedHelm, GuardedKube
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.install import charts
 from meshkit.services.expose.pod.proxy_names import PROXY
@@ -121,10 +121,10 @@ def test_namespace_takes_its_content(session: AnySession, cluster: FakeCluster, 
 @pytest.mark.parametrize(
     ("secret", "labels", "is_users"),
     [
-        (names.CA, MANAGED, False),
+        (consul_names.CA, MANAGED, False),
         ("sh.helm.release.v1.web.v1", {}, False),
-        (names.CA, {}, True),
-        (f"{names.CA}-copy", MANAGED, True),
+        (consul_names.CA, {}, True),
+        (f"{consul_names.CA}-copy", MANAGED, True),
     ],
 )
 def test_only_users_secrets_need_plan(
@@ -143,7 +143,7 @@ def test_only_users_secrets_need_plan(
 
 
 def test_all_secrets_of_meshkit_are_reserved() -> None:
-    shared = (names.CA, names.SERVER_CERT, names.GOSSIP, *names.TOKENS.values())
+    shared = (consul_names.CA, consul_names.SERVER_CERT, consul_names.GOSSIP, *consul_names.TOKENS.values())
     others = (PROXY, manifests.STATE_SECRET, manifests.CA_KEY_SECRET, *(each.name for each in manifests.CA_COPIES))
     assert [each for each in (*shared, *others) if not RESERVED_SECRETS.fullmatch(each)] == []
 

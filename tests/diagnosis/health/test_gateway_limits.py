@@ -8,8 +8,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.api import health_reports
-from meshkit.mesh.consul import envoy, gateway_refusals
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation import runner
 
 CLUSTER = "aks.internal.1111.consul"
@@ -49,13 +49,13 @@ def test_refusals_warn_and_name_limit(mesh, counter, limit):
     thresholds = [{"max_connections": 20_000, "max_pending_requests": 1024}]
     stats = {"stats": [{"name": f"cluster.{CLUSTER}.{counter}", "value": 7}]}
     clusters = {"cluster_statuses": [{"name": CLUSTER, "circuit_breakers": {"thresholds": thresholds}}]}
-    pod = set_pages(mesh, {gateway_refusals.STATS: json.dumps(stats), envoy.CLUSTERS: json.dumps(clusters)})
+    pod = set_pages(mesh, {envoy_admin.REFUSAL_STATS: json.dumps(stats), envoy_admin.CLUSTERS: json.dumps(clusters)})
     text = f"eks: since its start, {pod} has refused 7 connections to datacenter aks at its limit {limit}"
     assert run(mesh) == ("warn", text)
 
 
 def test_unreadable_counters_do_not_pass(mesh):
-    set_pages(mesh, {gateway_refusals.STATS: "<html>"})
+    set_pages(mesh, {envoy_admin.REFUSAL_STATS: "<html>"})
     verdict, detail = run(mesh)
     assert verdict == "warn"
     assert detail.startswith("eks: can't read the counters of the mesh gateways")

@@ -16,7 +16,7 @@ from meshkit.base.model.federation_state import (
     LinkState,
     ServerState,
 )
-from meshkit.mesh.consul.names import CA, SERVER_CERT
+from meshkit.mesh.consul.consul_names import CA, SERVER_CERT
 
 NAMES = ("aks", "eks")
 YEAR = timedelta(days=365)

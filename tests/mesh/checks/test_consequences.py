@@ -5,7 +5,7 @@ from graphlib import TopologicalSorter
 
 import pytest
 
-from mesh.checks.test_catalog import BROKEN, with_consul, with_eks
+from mesh.checks.test_federation_checks import BROKEN, with_consul, with_eks
 from meshkit.base.model.federation_state import LinkState
 from meshkit.diagnosis.health.catalog import CHECKS
 from meshkit.diagnosis.health.evaluator import evaluate

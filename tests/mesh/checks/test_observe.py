@@ -17,8 +17,8 @@ from meshkit.base.model.federation_state import FederationState, LostNode, Serve
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Observation
-from meshkit.mesh.checks import check, wan
-from meshkit.mesh.consul.names import SERVER_CERT
+from meshkit.mesh.checks import health_check, link_checks
+from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import create_finder
 from meshkit.mesh.federation.observe import find_link_problem, observe
@@ -247,4 +247,4 @@ def test_link_of_unreachable_cluster_is_unknown_instead_of_broken(mesh: FakeFede
     mesh.clusters["eks"].faults.unreachable = True
     seen = observe(mesh.context())
     assert [(link.healthy, link.is_known) for link in seen.links] == [(False, False)] * 2
-    assert {result.verdict for result in check.run(seen, wan.CHECKS)} == {"skip"}
+    assert {result.verdict for result in health_check.run(seen, link_checks.WAN_CHECKS)} == {"skip"}

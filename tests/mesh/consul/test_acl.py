@@ -1,4 +1,7 @@
-"""Test ACL policies and tokens."""
+"""Test ACL policies and tokens.
+
+Test interpreting the status of ACL replication.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.mesh.consul import acl, names
+from meshkit.mesh.consul import acl, consul_names
 from meshkit.mesh.consul.acl import POLICIES, TokenSpec, tokens
 
 SPEC = TokenSpec("probe", ("meshkit-probe",), ("mesh-probe-aks", "mesh-probe-eks"))
@@ -24,7 +27,7 @@ def held(**changes: Any) -> dict[str, Any]:
 
 
 def test_all_tokens_except_management_token_are_created() -> None:
-    assert {spec.name for spec in tokens(["aks", "eks"])} == set(names.TOKENS) - {"bootstrap"}
+    assert {spec.name for spec in tokens(["aks", "eks"])} == set(consul_names.TOKENS) - {"bootstrap"}
 
 
 def test_token_set_has_only_policies_of_written_tokens() -> None:
@@ -82,3 +85,41 @@ def test_matches_rejects_other_permissions(changes: dict[str, Any]) -> None:
 
 def test_body_contains_no_secret() -> None:
     assert not {"SecretID", "AccessorID"} & set(SPEC.body())
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"),
+    [
+        pytest.param({"Enabled": False}, "ACL replication is disabled", id="off"),
+        pytest.param({"Enabled": True, "Running": False}, "ACL replication is not running", id="not running"),
+        pytest.param(
+            {
+                "Enabled": True,
+                "Running": True,
+                "LastError": "2026-01-02T00:00:00Z",
+                "LastSuccess": "2026-01-01T00:00:00Z",
+                "LastErrorMessage": "no path",
+            },
+            "ACL replication failed: no path",
+            id="failing since the last success",
+        ),
+        pytest.param(
+            {"Enabled": True, "Running": True, "LastSuccess": "2026-01-01T00:00:00Z", "ReplicatedTokenIndex": 0},
+            "ACL tokens have not been replicated yet",
+            id="running, but without tokens",
+        ),
+        pytest.param(
+            {
+                "Enabled": True,
+                "Running": True,
+                "LastError": "2026-01-01T00:00:00Z",
+                "LastSuccess": "2026-01-02T00:00:00Z",
+                "ReplicatedTokenIndex": 7,
+            },
+            "",
+            id="works since the last failure",
+        ),
+    ],
+)
+def test_find_replication_problem(status: dict[str, Any], reason: str) -> None:
+    assert acl.find_replication_problem(status) == reason

@@ -15,7 +15,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import ElectionError
 from meshkit.base.model.changes import Change
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import runner
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
@@ -37,7 +37,11 @@ def read_secrets(world: FakeFederation) -> dict[str, str]:
     """Return the CA certificates, gossip keys and gateway tokens in all clusters. Later runs must keep them."""
     found = {}
     for dc in world.federation.datacenters:
-        for name, key in ((names.CA, "tls.crt"), (names.GOSSIP, "key"), (names.TOKENS["mesh-gateway"], "token")):
+        for name, key in (
+            (consul_names.CA, "tls.crt"),
+            (consul_names.GOSSIP, "key"),
+            (consul_names.TOKENS["mesh-gateway"], "token"),
+        ):
             secret = world.clusters[dc.name].find(Ref("Secret", name, dc.namespace))
             if secret:
                 found[f"{dc.name}/{name}"] = base64.b64decode(secret["data"][key]).decode()
@@ -69,7 +73,7 @@ def test_run_continues_after_interruption_at_any_write(
         assert len(after) == 6, f"write {place}"
         assert after.items() >= before.items(), f"write {place}"
         assert authority is None or world.state.authority() is not None
-        assert authority is None or after[f"eks/{names.CA}"] == authority.certificate_pem, f"write {place}"
+        assert authority is None or after[f"eks/{consul_names.CA}"] == authority.certificate_pem, f"write {place}"
         assert list_changes(world) == (), f"write {place}"
 
 
@@ -125,7 +129,7 @@ def test_run_continues_after_two_interruptions(world: FakeFederation) -> None:
 
 
 @pytest.mark.parametrize("status", ["pending-install", "pending-upgrade", "failed"])
-@pytest.mark.parametrize("release", [names.CONSUL_RELEASE, PROBE_RELEASE])
+@pytest.mark.parametrize("release", [consul_names.CONSUL_RELEASE, PROBE_RELEASE])
 def test_run_finishes_incomplete_release(world: FakeFederation, release: str, status: str) -> None:
     runner.run(world.context())
     before = read_secrets(world)
@@ -153,6 +157,6 @@ def test_new_cluster_gets_existing_secrets(world: FakeFederation) -> None:
     runner.run(world.context())
     after = read_secrets(world)
     assert after.items() >= before.items()
-    assert after[f"gke/{names.GOSSIP}"] == before[f"aks/{names.GOSSIP}"]
-    assert after[f"gke/{names.CA}"] == before[f"aks/{names.CA}"]
+    assert after[f"gke/{consul_names.GOSSIP}"] == before[f"aks/{consul_names.GOSSIP}"]
+    assert after[f"gke/{consul_names.CA}"] == before[f"aks/{consul_names.CA}"]
     assert list_changes(world) == ()

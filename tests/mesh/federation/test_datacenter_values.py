@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul.names import TOKENS
-from meshkit.mesh.consul.values import upstream_ports
+from meshkit.mesh.consul.common_values import upstream_ports
+from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
 from meshkit.mesh.federation.mesh_yaml.build import from_arguments
 

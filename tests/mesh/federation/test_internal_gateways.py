@@ -11,8 +11,8 @@ from fakes.federation import FakeFederation
 from fakes.kube import LoadBalancers
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.checks import check
-from meshkit.mesh.checks.catalog import FEDERATION_CHECKS
+from meshkit.mesh.checks import health_check
+from meshkit.mesh.checks.federation_checks import FEDERATION_CHECKS
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.gitops import rendering
 from meshkit.mesh.federation.observe import observe
@@ -156,7 +156,9 @@ def test_check_fails_for_public_address(
     mesh: FakeFederation, ingress: list[Any], resolved: list[str], detail: str
 ) -> None:
     def run() -> tuple[str, str]:
-        (result,) = (r for r in check.run(observe(mesh.context()), FEDERATION_CHECKS) if r.code == "gateway_public")
+        (result,) = (
+            r for r in health_check.run(observe(mesh.context()), FEDERATION_CHECKS) if r.code == "gateway_public"
+        )
         return result.verdict, result.detail.rpartition("public address ")[2]
 
     mesh.clusters["eks"].put(get_service(mesh) | {"status": {"loadBalancer": {"ingress": ingress}}})

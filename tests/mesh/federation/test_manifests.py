@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.consul.names import TOKENS
+from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.charts.light.chart import LIGHT
 from meshkit.mesh.federation.charts.official.chart import OFFICIAL
 from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
-from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
 HELD = FederationSecrets(GossipKey.create(), {name: Token.create() for name in TOKEN_NAMES})
 

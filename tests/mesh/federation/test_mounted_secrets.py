@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.volumes import PERIOD_S
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.rotation import ca, tokens
 
@@ -64,26 +64,26 @@ def measure_trust(mesh: FakeFederation) -> float:
 
 @pytest.mark.parametrize("client", CLIENTS)
 def test_clients_trust_new_ca_before_servers_use_it(mesh: FakeFederation, client: str) -> None:
-    is_current = add_pod(mesh, CLIENTS[client], names.CA, "tls.crt")
+    is_current = add_pod(mesh, CLIENTS[client], consul_names.CA, "tls.crt")
     assert measure_trust(mesh) < PERIOD_S / 10
     assert is_current()
 
 
 def test_rotation_waits_for_kubelet_without_permission_to_change_pods(mesh: FakeFederation) -> None:
-    is_current = add_pod(mesh, KEEPER, names.CA, "tls.crt")
+    is_current = add_pod(mesh, KEEPER, consul_names.CA, "tls.crt")
     mesh.clusters["eks"].faults.forbid("patch", "pods")
     assert measure_trust(mesh) >= PERIOD_S
     assert is_current()
 
 
 def test_rotation_waits_for_kubelet_if_it_cannot_read_file(mesh: FakeFederation) -> None:
-    add_pod(mesh, GATEWAY, names.CA, "tls.crt")
+    add_pod(mesh, GATEWAY, consul_names.CA, "tls.crt")
     mesh.clusters["eks"].volumes.without_programs.add("reader")
     assert measure_trust(mesh) >= PERIOD_S
 
 
 def test_rotation_does_not_wait_for_crashed_container(mesh: FakeFederation) -> None:
-    add_pod(mesh, KEEPER, names.CA, "tls.crt")
+    add_pod(mesh, KEEPER, consul_names.CA, "tls.crt")
     eks = mesh.clusters["eks"]
     pod = eks.find(Ref("Pod", "reader", "consul"))
     assert pod
@@ -94,7 +94,7 @@ def test_rotation_does_not_wait_for_crashed_container(mesh: FakeFederation) -> N
 
 
 def test_keeper_has_new_token_when_old_one_is_deleted(mesh: FakeFederation) -> None:
-    is_current = add_pod(mesh, KEEPER, names.TOKENS["mesh-gateway"], "token")
+    is_current = add_pod(mesh, KEEPER, consul_names.TOKENS["mesh-gateway"], "token")
     runner.run(mesh.context(), tokens.STEPS[:-1])
     assert not is_current()
     runner.run(mesh.context(), tokens.STEPS[-1:])

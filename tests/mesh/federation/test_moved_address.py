@@ -6,8 +6,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.checks import check
-from meshkit.mesh.checks.gateways import CHECKS
+from meshkit.mesh.checks import health_check
+from meshkit.mesh.checks.link_checks import GATEWAY_CHECKS
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import list_differences
 from meshkit.mesh.federation.observe import observe
@@ -25,7 +25,7 @@ def move(mesh: FakeFederation, name: str, **ingress: str) -> None:
 
 
 def find_problems(mesh: FakeFederation) -> list[str]:
-    return [r.detail for r in check.run(observe(mesh.context()), CHECKS) if r.verdict != "pass"]
+    return [r.detail for r in health_check.run(observe(mesh.context()), GATEWAY_CHECKS) if r.verdict != "pass"]
 
 
 def test_address_of_secondary_changes_its_release(mesh: FakeFederation) -> None:

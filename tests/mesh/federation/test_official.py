@@ -9,7 +9,7 @@ import pytest
 
 from fakes.federation import FakeFederation, officially
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import SERVER_API, SERVER_SETTINGS, TOKENS
+from meshkit.mesh.consul.consul_names import SERVER_API, SERVER_SETTINGS, TOKENS
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP

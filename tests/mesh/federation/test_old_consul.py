@@ -8,7 +8,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL
 from meshkit.clusters.backends.client_protocols import Member
-from meshkit.mesh.consul import capabilities, upgrades
+from meshkit.mesh.consul import capabilities, versions
 from meshkit.mesh.federation import runner, service_failover
 from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.observe import observe
@@ -82,9 +82,9 @@ def test_only_older_series_lack_capability(version, expected):
 
 
 def test_lab_can_change_only_its_patch_release():
-    assert upgrades.explain_refusal(OLD, "1.14.10") == ""
-    assert "meshkit lab tools --download" in upgrades.explain_refusal(OLD, "1.22.7")
-    assert upgrades.explain_refusal("1.22.7", OLD)
+    assert versions.explain_refused_upgrade(OLD, "1.14.10") == ""
+    assert "meshkit lab tools --download" in versions.explain_refused_upgrade(OLD, "1.22.7")
+    assert versions.explain_refused_upgrade("1.22.7", OLD)
 
 
 @pytest.mark.parametrize(("version", "writes"), [(OLD, 2), ("1.22.7", 1)])

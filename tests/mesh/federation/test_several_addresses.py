@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fakes.federation import FakeFederation
 from meshkit.base.pod import keeper_addresses
-from meshkit.mesh.consul.names import GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE
 from meshkit.mesh.federation.install import releases
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 NOW = datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)
@@ -21,4 +21,4 @@ def now() -> datetime:
 @pytest.fixture(scope="session")
 def authority() -> Authority:
     """Create a CA from the default profile."""
-    return Authority.create(profiles.load("ca"), "mesh", NOW)
+    return Authority.create(certs.load_profile("ca"), "mesh", NOW)

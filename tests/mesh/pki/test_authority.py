@@ -17,12 +17,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from meshkit.base.errors import MeshkitError
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
-from meshkit.mesh.pki.material import PrivateKey
-from meshkit.mesh.pki.profiles import CertProfile, Sans
+from meshkit.mesh.pki.certs import CertProfile, Sans
+from meshkit.mesh.pki.secret_types import PrivateKey
 
-SERVER = profiles.load("server")
+SERVER = certs.load_profile("server")
 SANS = SERVER.sans(datacenter="eks", namespace="consul")
 SECOND = timedelta(seconds=1)
 
@@ -136,7 +136,7 @@ def test_serial_numbers_are_random(authority: Authority, now: datetime) -> None:
 
 
 def test_cas_with_same_name_do_not_trust_each_other(authority: Authority, now: datetime) -> None:
-    other = Authority.create(profiles.load("ca"), "mesh", now)
+    other = Authority.create(certs.load_profile("ca"), "mesh", now)
     leaf, _ = issue(other, now)
     assert other.fingerprint != authority.fingerprint
     with pytest.raises(InvalidSignature):
@@ -161,7 +161,7 @@ def test_passphrase_encrypts_key_with_scrypt(authority: Authority) -> None:
 def bundle(authority: Authority, now: datetime) -> dict[str, tuple[bytes, bytes | None, str]]:
     plain, encrypted = authority.dump(None), authority.dump(b"right")
     certificate, key = plain[: plain.index(b"-----BEGIN PRIVATE")], plain[plain.index(b"-----BEGIN PRIVATE") :]
-    other = Authority.create(profiles.load("ca"), "mesh", now).dump(None)
+    other = Authority.create(certs.load_profile("ca"), "mesh", now).dump(None)
     return {
         "a wrong passphrase": (encrypted, b"wrong", "wrong passphrase for the CA key"),
         "a missing passphrase": (encrypted, None, "the CA key is encrypted"),

@@ -4,8 +4,8 @@ import pytest
 
 from meshkit.base.model.observer_protocol import Request
 from meshkit.diagnosis.trace.mesh.settings import KINDS
-from meshkit.mesh.consul import envoy, gateway_refusals
-from meshkit.mesh.consul.values import FIRST_UPSTREAM_PORT
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.common_values import FIRST_UPSTREAM_PORT
 from meshkit.services.observer.pod.allowlist import Allowlist
 from meshkit.services.observer.pod.errors import RelayError
 from meshkit.services.observer.pod.scopes import Scope
@@ -23,7 +23,14 @@ def check(scope, port, path):
 
 
 def test_pages_that_commands_read_are_relayed():
-    for path in (envoy.CERTS, envoy.CLUSTERS, envoy.CONFIG, envoy.STATS, envoy.SERVER_INFO, gateway_refusals.STATS):
+    for path in (
+        envoy_admin.CERTS,
+        envoy_admin.CLUSTERS,
+        envoy_admin.CONFIG,
+        envoy_admin.STATS,
+        envoy_admin.SERVER_INFO,
+        envoy_admin.REFUSAL_STATS,
+    ):
         check(ON_CALL, GATEWAY, path)
     for kind in KINDS:
         check(ON_CALL, CONSUL, f"/v1/config/{kind}?consistent=")
@@ -34,7 +41,7 @@ def test_pages_that_commands_read_are_relayed():
     ("scope", "port", "path"),
     [
         (Scope(), SHARED, "/status"),
-        (ON_CALL, GATEWAY, envoy.BOOTSTRAP),
+        (ON_CALL, GATEWAY, envoy_admin.BOOTSTRAP),
         (ON_CALL, GATEWAY, "/quitquitquit"),
         (ON_CALL, GATEWAY, "/stats/../config_dump"),
         (ON_CALL, GATEWAY, "/stats\n"),

@@ -9,8 +9,8 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.consul.images import get_python_image
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, GATEWAY_SERVICE
+from meshkit.mesh.consul.mesh_images import get_python_image
 from meshkit.mesh.federation import advertised_address
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR

@@ -10,7 +10,7 @@ from meshkit.diagnosis.trace.arguments.plain_forms import NAME
 from meshkit.diagnosis.trace.common.dns_labels import LABEL
 from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.exposed.names import ZONES, ExposedName, Origin, parse_host
-from meshkit.mesh.consul.names import SERVICE_NAME
+from meshkit.mesh.consul.consul_names import SERVICE_NAME
 
 ORIGIN = re.compile(rf"([^/]+)/({LABEL})(?:/({NAME}))?")
 DOMAIN = r"(\.\2\.svc(?:\.cluster\.local)?)?"

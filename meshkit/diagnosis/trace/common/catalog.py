@@ -8,7 +8,7 @@ from typing import Any
 
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
 from meshkit.mesh.consul import config_entries
-from meshkit.mesh.consul.gateway import get_registered_address
+from meshkit.mesh.consul.gateway_service import get_registered_address
 
 Document = Mapping[str, Any]
 PERMISSIONS = "permissions"

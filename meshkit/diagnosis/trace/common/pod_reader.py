@@ -7,7 +7,7 @@ from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.clusters.node_states import get_lost_node
 from meshkit.clusters.pod_problems import find_unready_containers
 from meshkit.diagnosis.trace.common.evidence import Pod
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 
 
 def list_pods(kube: Kube, namespace: str, selector: str) -> list[Manifest]:
@@ -32,7 +32,7 @@ def parse_pod(found: Manifest) -> Pod:
         address=str(found.get("status", {}).get("podIP", "")),
         ready=is_ready(found) and not found["metadata"].get("deletionTimestamp"),
         not_ready_reasons=(f"{node} doesn't respond",) if node else reasons,
-        containers=envoy.list_containers(found),
+        containers=envoy_admin.list_containers(found),
         lost_node=node,
         manifest=found,
     )

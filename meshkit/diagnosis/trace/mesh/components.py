@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
 from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement, PathEnd
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.envoy_admin import Proxy
 from meshkit.probes.reasons import PROBER_FAULTS
 
 

@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.common.evidence import CLIENT_ERROR, SERVER_ERROR, 
 from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys, responder
 from meshkit.diagnosis.trace.mesh.token_check import TokenCheck
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.envoy_admin import Proxy
 
 API_SERVER = "API server"
 CONSUL = "Consul servers"

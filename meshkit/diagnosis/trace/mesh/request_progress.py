@@ -9,8 +9,8 @@ from meshkit.diagnosis.trace.common.consul_values import ChainTarget
 from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy
-from meshkit.mesh.consul.names import service_sni
+from meshkit.mesh.consul.consul_names import service_sni
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Proxy
 
 LOCAL_APP = "local_app"
 FAILOVER = "failover-target~"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from meshkit.base.model.problems import Hop
-from meshkit.mesh.consul.envoy_listeners import Listener
+from meshkit.mesh.consul.envoy_admin import Listener
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.mesh.evidence import Evidence

@@ -12,7 +12,7 @@ from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Entries, Evidence, PathEnd
 from meshkit.mesh.consul.config_entries import ANY, INTENTIONS
-from meshkit.mesh.consul.envoy_listeners import ROUTE_IDLE_TIMEOUT, ROUTE_TIMEOUT
+from meshkit.mesh.consul.envoy_admin import ROUTE_IDLE_TIMEOUT, ROUTE_TIMEOUT
 
 Document = Mapping[str, Any]
 PROXY_DEFAULTS = "proxy-defaults"

@@ -9,21 +9,21 @@ from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT, Setting
-from meshkit.mesh.consul import envoy_listeners
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.envoy_admin import Proxy
 
 CLUSTER_COUNTERS = {
-    "upstream_rq_timeout": envoy_listeners.ROUTE_TIMEOUT,
-    "upstream_rq_per_try_timeout": envoy_listeners.PER_TRY_TIMEOUT,
-    "upstream_rq_max_duration_reached": envoy_listeners.MAX_DURATION,
+    "upstream_rq_timeout": envoy_admin.ROUTE_TIMEOUT,
+    "upstream_rq_per_try_timeout": envoy_admin.PER_TRY_TIMEOUT,
+    "upstream_rq_max_duration_reached": envoy_admin.MAX_DURATION,
 }
 LISTENER_COUNTERS = {
-    "downstream_rq_idle_timeout": envoy_listeners.ROUTE_IDLE_TIMEOUT,
-    "downstream_rq_timeout": envoy_listeners.REQUEST_TIMEOUT,
-    "downstream_rq_max_duration_reached": envoy_listeners.MAX_DURATION,
-    "idle_timeout": envoy_listeners.TCP_IDLE_TIMEOUT,
+    "downstream_rq_idle_timeout": envoy_admin.ROUTE_IDLE_TIMEOUT,
+    "downstream_rq_timeout": envoy_admin.REQUEST_TIMEOUT,
+    "downstream_rq_max_duration_reached": envoy_admin.MAX_DURATION,
+    "idle_timeout": envoy_admin.TCP_IDLE_TIMEOUT,
 }
-DEFAULTS_S = envoy_listeners.DEFAULTS_S | {CONNECT_TIMEOUT: 5.0}
+DEFAULTS_S = envoy_admin.DEFAULTS_S | {CONNECT_TIMEOUT: 5.0}
 
 EARLY_S = 0.05
 """The seconds by which a timer can seem to expire early, because it starts before the request is sent."""

@@ -26,7 +26,7 @@ from meshkit.base.files.inputs import KIB, MIB, format_size
 from meshkit.mesh.federation.backup import encryption
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_files import AUTHORITY, DAMAGE, IDENTITY, SECRETS, FederationIdentity
-from meshkit.mesh.pki.series import Series
+from meshkit.mesh.pki.authority import Series
 
 KEY_BYTES = 32
 SCRYPT = {"n": 2**17, "r": 8, "p": 1}

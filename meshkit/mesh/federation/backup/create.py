@@ -21,8 +21,8 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.consul import images
-from meshkit.mesh.consul.names import SERVERS
+from meshkit.mesh.consul import mesh_images
+from meshkit.mesh.consul.consul_names import SERVERS
 from meshkit.mesh.federation import future_certificates
 from meshkit.mesh.federation.backup import verification
 from meshkit.mesh.federation.backup.archive import PASSPHRASE, SERVER_FILE, SUFFIX, Backup
@@ -30,7 +30,7 @@ from meshkit.mesh.federation.backup.secret_files import read_backup
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.state_directory import AUTHORITY, BACKUPS
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import RESTORE_HINT, examine_key
 
 KEPT = 5
@@ -59,7 +59,7 @@ def create_without_data(context: Context) -> Backup:
     files = {
         name: content
         for name, content in context.state.export_files().items()
-        if not SERVER_FILE.fullmatch(name) or inspect.is_issued_by(content.decode(errors="replace"), ca)
+        if not SERVER_FILE.fullmatch(name) or certs.is_issued_by(content.decode(errors="replace"), ca)
     }
     return verification.remove_damaged_files(Backup(context.clock.now(), files=files, snapshots={}, versions={}))
 
@@ -68,7 +68,7 @@ def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, spool.Conte
     """Return the version of Consul and a snapshot of its data."""
     content = read_snapshot(context, dc)
     found = context.kube[dc.name].get(Ref("StatefulSet", SERVERS, dc.namespace))
-    return images.get_server_version(found["spec"]["template"]["spec"]["containers"]) if found else "", content
+    return mesh_images.get_server_version(found["spec"]["template"]["spec"]["containers"]) if found else "", content
 
 
 def read_snapshot(context: Context, dc: Datacenter) -> spool.Content:
@@ -143,7 +143,7 @@ def _list_usable_parts(context: Context, path: Path) -> set[str]:
     parts = {f"data of {name}" for name in context.federation.contexts.keys() & backup.snapshots.keys()}
     parts -= {f"data of {name}" for name in found.damaged_snapshots}
     authority = backup.files[AUTHORITY].decode(errors="replace")
-    if found.ca_key in ("verified", "locked") and inspect.is_issued_by(authority, context.state.ca_certificate() or ""):
+    if found.ca_key in ("verified", "locked") and certs.is_issued_by(authority, context.state.ca_certificate() or ""):
         parts.add(authority)
     return parts
 

@@ -19,8 +19,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest, Permission, Ref
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.consul.config_entries import Entry
-from meshkit.mesh.consul.values import Values
 from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
 from meshkit.mesh.federation.components import Workload
 from meshkit.mesh.federation.context import Context

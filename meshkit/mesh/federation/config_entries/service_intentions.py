@@ -10,7 +10,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.mesh.consul import config_entries, intention_owners
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, Intention
-from meshkit.mesh.consul.names import SERVER_SELECTOR, SERVICE_NAME
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR, SERVICE_NAME
 from meshkit.mesh.federation import compare_and_set, primary_guards
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import stores

@@ -17,8 +17,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.mesh.consul import config_entries, intention_owners
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.consul.intention_owners import Owner
-from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.config_entries import stores
 from meshkit.mesh.federation.context import Context

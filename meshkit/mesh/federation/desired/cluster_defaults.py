@@ -12,7 +12,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms import platform_catalog
 from meshkit.base.platforms.platform_catalog import ClusterAttributes, get_catalog
 from meshkit.clusters.concurrent_calls import call_together
-from meshkit.mesh.consul.placement import get_placement
+from meshkit.mesh.consul.pod_placement import get_placement
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity

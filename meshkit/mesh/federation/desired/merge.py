@@ -15,7 +15,7 @@ from meshkit.base import kubernetes
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import list_features_with_values
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.charts.official import chart_versions, gateway_crds
 
@@ -140,8 +140,8 @@ def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datace
     """Return a datacenter with the Consul version that ``meshkit upgrade`` installed or that the lab needs, if any."""
     if not like.consul_version:
         return dc
-    theirs = images.get_user_image(dc.values)
-    if theirs and not images.has_version(images.get_version(theirs), like.consul_version):
+    theirs = mesh_images.get_user_image(dc.values)
+    if theirs and not mesh_images.has_version(mesh_images.get_version(theirs), like.consul_version):
         if known.gitops:
             return replace(dc, consul_version="")
         raise UsageError(
@@ -152,7 +152,7 @@ def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datace
         )
     values = dc.values
     if not theirs and not get_chart(known).selects_consul:
-        values = images.pin_version(values, like.consul_version, known.image_registry)
+        values = mesh_images.pin_version(values, like.consul_version, known.image_registry)
     return replace(
         dc,
         values=values,

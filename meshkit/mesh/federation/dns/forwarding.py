@@ -14,7 +14,7 @@ from meshkit.base.kubernetes import MANAGED, kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul.names import CONSUL_RELEASE, DNS_PORT, DNS_SERVICE
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, DNS_PORT, DNS_SERVICE
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration, obstacles
 from meshkit.mesh.federation.dns.configuration import NAMESPACE, Configuration

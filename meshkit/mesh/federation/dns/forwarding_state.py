@@ -5,7 +5,7 @@ from __future__ import annotations
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import DNS_SERVICE
+from meshkit.mesh.consul.consul_names import DNS_SERVICE
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import OWN_ZONE, SHARED_NAMESPACE, STANDARD_ZONE
-from meshkit.mesh.consul.names import DNS_PORT, DNS_SERVICE, DOMAIN
+from meshkit.mesh.consul.consul_names import DNS_PORT, DNS_SERVICE, DOMAIN
 from meshkit.mesh.federation.dns.corefile import find_root_port, normalize_zone
 from meshkit.mesh.federation.dns.corefile import has_zone as has_corefile_zone
 

@@ -16,7 +16,7 @@ from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.gitops import argocd, flux, terraform
 from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter, Repository
-from meshkit.mesh.pki.material import REDACTED
+from meshkit.mesh.pki.secret_types import REDACTED
 
 FileFormat = Literal["values", "manifests", "argocd", "flux", "terraform"]
 SECRETS_FILE = "SECRETS.md"

@@ -15,19 +15,19 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.consul import config_entries, internal_gateway
+from meshkit.mesh.consul import config_entries, gateway_service
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY
-from meshkit.mesh.consul.names import CONSUL_RELEASE
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation import advertised_address, datacenter_values, manifests, server_policy
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import charts, releases
 from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.keeper import program as keeper_program
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
+from meshkit.mesh.keeper import keeper_program
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
@@ -117,7 +117,7 @@ def _report_unread(
     fatal = {
         dc.name: errors[dc.name]
         for dc in unread
-        if not dc.load_balancer and internal_gateway.find_problem(dc, exists=services.get(dc.name) is not None)
+        if not dc.load_balancer and gateway_service.find_internal_problem(dc, exists=services.get(dc.name) is not None)
     }
     for name, error in fatal.items():
         error.add_note(f"the annotations of the internal gateway of {name} depend on the cluster's cloud")
@@ -169,7 +169,7 @@ def _create_objects(context: Context, datacenter: Datacenter, service: Manifest 
     """Yield the objects that ``meshkit federate`` creates, except for Secrets."""
     certificate = context.state.ca_certificate()
     identity = context.state.identity()
-    ca = inspect.inspect(certificate).fingerprint if certificate else PENDING
+    ca = certs.inspect(certificate).fingerprint if certificate else PENDING
     yield kubernetes.create_namespace(datacenter.namespace)
     yield manifests.create_marker(context.federation, datacenter, identity.id if identity else PENDING, ca)
     yield manifests.create_gateway_service(datacenter, service)

@@ -13,7 +13,7 @@ from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.names import GATEWAY, KEEPER, PROBE, SERVERS
+from meshkit.mesh.consul.consul_names import GATEWAY, KEEPER, PROBE, SERVERS
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases

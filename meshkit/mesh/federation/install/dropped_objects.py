@@ -5,8 +5,8 @@ from __future__ import annotations
 from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.protected_objects import ProtectedObjects
-from meshkit.mesh.consul.names import CONSUL_RELEASE
-from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases

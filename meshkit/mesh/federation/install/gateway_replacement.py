@@ -15,7 +15,7 @@ from __future__ import annotations
 from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
-from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR
 from meshkit.mesh.federation import gateway_pods
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul.names import GATEWAY
+from meshkit.mesh.consul.consul_names import GATEWAY
 from meshkit.mesh.federation.context import Context
 
 PAUSED_ANNOTATION = "meshkit.dev/paused-strategy"

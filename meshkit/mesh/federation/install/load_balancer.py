@@ -21,8 +21,14 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import is_ready, kubectl
 from meshkit.base.model.federation import Datacenter, host_port
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
-from meshkit.mesh.consul.envoy import ADMIN_PORT
-from meshkit.mesh.consul.names import DOMAIN, GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, GATEWAY_SERVICE, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import (
+    DOMAIN,
+    GATEWAY_CONTAINER_PORT,
+    GATEWAY_SELECTOR,
+    GATEWAY_SERVICE,
+    SERVER_SELECTOR,
+)
+from meshkit.mesh.consul.envoy_admin import ADMIN_PORT
 from meshkit.mesh.federation.context import Context
 
 STATS = "/stats?filter=downstream_cx_no_route"

@@ -7,7 +7,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.keeper.program import KEEPER, get_archive_name
+from meshkit.mesh.keeper.keeper_program import KEEPER, get_archive_name
 from meshkit.probes.control import probe_agent
 
 KEEPER_LABELS = {"app": "mesh-probe", "component": "keeper"}

@@ -16,12 +16,12 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE
 from meshkit.mesh.federation import advertised_address, datacenter_values, node_loss, server_policy
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import charts
-from meshkit.mesh.keeper import program as keeper_program
+from meshkit.mesh.keeper import keeper_program
 from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 

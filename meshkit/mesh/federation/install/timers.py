@@ -13,7 +13,7 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends import gossip
 from meshkit.mesh.consul import capabilities
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.server_versions import find_oldest_version
 

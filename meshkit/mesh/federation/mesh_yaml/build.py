@@ -13,7 +13,7 @@ from meshkit.base.config.config_files import MAX_PROBLEMS, Problem, Where, creat
 from meshkit.base.config.datacenter_names import RULE, datacenter_name, is_valid
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, Datacenter, Federation
-from meshkit.mesh.consul import metrics
+from meshkit.mesh.consul import common_values
 from meshkit.mesh.federation.charts.description import ChartDescription
 from meshkit.mesh.federation.mesh_yaml import consul_chart, schema
 from meshkit.mesh.federation.mesh_yaml.schema import DatacenterSchema, FederationSchema
@@ -288,7 +288,7 @@ def _create_datacenter(name: str, entry: DatacenterSchema, form: FederationSchem
     settings = {field: get(key) for field, key in SETTINGS.items()}
     settings["gateway_annotations"] = {**form.gatewayAnnotations, **entry.gatewayAnnotations}
     if get("metrics"):
-        settings["values"] = metrics.enable(entry.values)
+        settings["values"] = common_values.enable_metrics(entry.values)
     return Datacenter(name, entry.context or name, primary=name == primary, **settings)
 
 

@@ -21,7 +21,7 @@ from meshkit.clusters import pod_problems
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
 from meshkit.mesh.federation import manifests, new_namespaces
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.programs import pod_specs
-from meshkit.mesh.consul.names import GATEWAY
+from meshkit.mesh.consul.consul_names import GATEWAY
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.preflight.capacity import parse_quantity
 

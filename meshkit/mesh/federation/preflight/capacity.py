@@ -18,8 +18,8 @@ from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.consul import placement
-from meshkit.mesh.consul.placement import OS_LABEL, Placement
+from meshkit.mesh.consul import pod_placement
+from meshkit.mesh.consul.pod_placement import OS_LABEL, Placement
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.charts.interface import Pods
 
@@ -111,7 +111,7 @@ def _create_probe_requests(datacenter: Datacenter, what: str, requests: tuple[st
         count=1,
         cpu=parse_quantity(cpu),
         memory=parse_quantity(memory),
-        placement=placement.get_placement(datacenter, placement.PROBE),
+        placement=pod_placement.get_placement(datacenter, pod_placement.PROBE),
     )
 
 
@@ -132,7 +132,7 @@ def _read_requests(pods: Pods, datacenter: Datacenter, part: str, count: int) ->
         cpu=parse_quantity(requests["cpu"]),
         memory=parse_quantity(requests["memory"]),
         spread=part in pods.spread_parts and "affinity" not in _get_mapping(datacenter, part),
-        placement=placement.get_placement(datacenter, part),
+        placement=pod_placement.get_placement(datacenter, part),
     )
 
 

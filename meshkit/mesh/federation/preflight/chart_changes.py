@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.consul import images, upgrades
+from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 
@@ -30,9 +30,9 @@ def _find_refused_images(federation: Federation, seen: Mapping[str, ClusterFacts
     """Yield an error for each image in the Helm values to which Consul doesn't support a direct upgrade."""
     for dc in federation.datacenters:
         before = seen[dc.name].consul_version if dc.name in seen else ""
-        after = images.get_version(images.get_user_image(dc.values))
-        if before == after or not upgrades.is_version(before) or not upgrades.is_version(after):
+        after = mesh_images.get_version(mesh_images.get_user_image(dc.values))
+        if before == after or not versions.is_version(before) or not versions.is_version(after):
             continue
-        if why := upgrades.explain_refusal(before, after):
-            hint = f"change values.global.image to a supported version: {upgrades.SOURCE}"
+        if why := versions.explain_refused_upgrade(before, after):
+            hint = f"change values.global.image to a supported version: {versions.UPGRADE_RULES}"
             yield UsageError(why, hint=hint, scope=dc.name)

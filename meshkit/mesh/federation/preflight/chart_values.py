@@ -8,8 +8,8 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import envoy_versions, images
-from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.consul import mesh_images, versions
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases
@@ -44,18 +44,18 @@ def find_problems(
 def _check_envoys(federation: Federation, datacenter: Datacenter) -> Iterator[MeshkitError]:
     """Yield an error for each image of the user with which gateways or mesh probes would get no configuration."""
     default = get_chart(federation).values.get_consul_version(federation, datacenter)
-    consul = images.get_consul_version(datacenter, default)
+    consul = mesh_images.get_consul_version(datacenter, default)
     given = {
-        "values.global.imageEnvoy": images.get_global(datacenter.values).get("imageEnvoy"),
+        "values.global.imageEnvoy": mesh_images.get_global(datacenter.values).get("imageEnvoy"),
         "probe.image": datacenter.probe.get("image"),
     }
     for key, image in given.items():
-        envoy = images.get_envoy_version(str(image or ""))
-        if envoy_versions.is_too_old(envoy, consul):
+        envoy = mesh_images.get_envoy_version(str(image or ""))
+        if versions.is_envoy_too_old(envoy, consul):
             yield MeshkitError(
                 f"Consul {consul} refuses Envoy {envoy}, because that version is too old",
                 hint=f"set datacenters.{datacenter.name}.{key} in mesh.yaml to Envoy "
-                f"{envoy_versions.choose_for_consul(consul)}, then run: meshkit federate -f mesh.yaml",
+                f"{versions.choose_envoy(consul)}, then run: meshkit federate -f mesh.yaml",
                 scope=datacenter.name,
             )
 

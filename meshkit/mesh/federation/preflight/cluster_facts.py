@@ -14,9 +14,9 @@ from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission, Ref
 from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
-from meshkit.mesh.consul import gateway
-from meshkit.mesh.consul.images import get_server_version
-from meshkit.mesh.consul.names import GATEWAY_SERVICE, SERVER_SELECTOR
+from meshkit.mesh.consul import gateway_service
+from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE, SERVER_SELECTOR
+from meshkit.mesh.consul.mesh_images import get_server_version
 from meshkit.mesh.federation.charts.parts import VERBS
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
@@ -186,7 +186,7 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
         has_private_nodes=any(map(_is_private, nodes)),
         features=features,
         is_ipv6=_is_ipv6(services),
-        keeps_load_balancer=public is not None and not gateway.needs_new_load_balancer(datacenter, public),
+        keeps_load_balancer=public is not None and not gateway_service.needs_new_load_balancer(datacenter, public),
         capacity=allow_for_autoscaler(kube, read_capacity(nodes, features)),
         port_holders=_find_port_holders(services, datacenter),
         platform_refused=_find_platform_refusals(kube, datacenter),

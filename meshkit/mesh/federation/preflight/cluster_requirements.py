@@ -13,7 +13,7 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms import nat_ports
 from meshkit.base.platforms.platform_catalog import LoadBalancer, get_catalog, get_platform, get_title
-from meshkit.mesh.consul import internal_gateway, placement
+from meshkit.mesh.consul import gateway_service, pod_placement
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.preflight import capacity
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
@@ -33,7 +33,7 @@ def find_problems(federation: Federation, seen: Mapping[str, ClusterFacts]) -> I
             yield from _check_placement(federation, datacenter, cluster)
             yield from _check_node_size(federation, datacenter, cluster)
             yield from _check_node_count(federation, datacenter, cluster)
-            if problem := internal_gateway.find_problem(datacenter, exists=cluster.keeps_load_balancer):
+            if problem := gateway_service.find_internal_problem(datacenter, exists=cluster.keeps_load_balancer):
                 yield problem
             yield from get_chart(federation).preflight.check_platform_permissions(datacenter, cluster.platform_refused)
 
@@ -69,11 +69,11 @@ def _check_placement(federation: Federation, datacenter: Datacenter, cluster: Cl
     """Yield one error for all pods that no node accepts, because of its taints or the pods' node selectors."""
     if cluster.capacity.autoscaled:
         return
-    parts = (*get_chart(federation).pods.placed_parts, placement.PROBE)
-    refused = [part for part in parts if not cluster.capacity.find_nodes(placement.get_placement(datacenter, part))]
+    parts = (*get_chart(federation).pods.placed_parts, pod_placement.PROBE)
+    refused = [part for part in parts if not cluster.capacity.find_nodes(pod_placement.get_placement(datacenter, part))]
     if not refused:
         return
-    keys = ", ".join(part if part == placement.PROBE else f"values.{part}" for part in refused)
+    keys = ", ".join(part if part == pod_placement.PROBE else f"values.{part}" for part in refused)
     what = "ordinary pods" if len(refused) == len(parts) else f"the pods of {keys}"
     change = f", or set nodeSelector and tolerations in mesh.yaml under {keys}" if cluster.capacity.nodes else ""
     yield MeshkitError(

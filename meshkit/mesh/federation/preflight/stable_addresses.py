@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import gateway
+from meshkit.mesh.consul import gateway_service
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 
@@ -44,4 +44,4 @@ def _can_address_change(datacenter: Datacenter) -> bool:
     """Return whether a re-created load balancer would get another address. Ignore lab clusters."""
     is_reserved = any(key.endswith(RESERVING_ANNOTATIONS) for key in datacenter.gateway_annotations)
     is_real = bool(datacenter.load_balancer) and datacenter.platform != "lab"
-    return is_real and gateway.is_from_service(datacenter) and not is_reserved
+    return is_real and gateway_service.is_from_service(datacenter) and not is_reserved

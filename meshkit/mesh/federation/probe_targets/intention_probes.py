@@ -14,7 +14,7 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import ANY, Intention
-from meshkit.mesh.consul.names import probe_service
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import Pair

@@ -14,8 +14,8 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.consul import gateway
-from meshkit.mesh.consul.names import GATEWAY_SERVICE
+from meshkit.mesh.consul import gateway_service
+from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE
 from meshkit.mesh.federation import advertised_address, consul_access
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.regions import detect_region, get_min_rtts
@@ -100,7 +100,9 @@ def _create_view(known: Mapping[tuple[str, str], Any], errors: Mapping[tuple[str
     # Report an unreachable cluster once.
     noted = {key: error for key, error in errors.items() if key[0] == "gateway" or key[1] not in unreachable}
     mesh: _Mesh = known.get(("mesh", ""), _Mesh())
-    gateways = {name: gateway.get_registered_address(entries[0]) for name, entries in mesh.gateways.items() if entries}
+    gateways = {
+        name: gateway_service.get_registered_address(entries[0]) for name, entries in mesh.gateways.items() if entries
+    }
     return MeshView(
         gateways=gateways | {name: found for (what, name), found in known.items() if what == "gateway" and found},
         catalogs={name: frozenset(found) for (what, name), found in known.items() if what == "catalog"},

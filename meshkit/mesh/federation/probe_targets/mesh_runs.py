@@ -9,8 +9,8 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.consul.intention_owners import Owner
-from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import Pair

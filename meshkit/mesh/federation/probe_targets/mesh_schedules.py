@@ -14,8 +14,8 @@ from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
+from meshkit.mesh.consul.consul_names import SERVER_API
 from meshkit.mesh.consul.intention_owners import SCHEDULE, Owner
-from meshkit.mesh.consul.names import SERVER_API
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.datacenter_values import schedule_values

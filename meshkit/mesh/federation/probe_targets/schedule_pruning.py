@@ -11,8 +11,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.deploy import helm_releases
+from meshkit.mesh.consul.common_values import upstream_ports
 from meshkit.mesh.consul.intention_owners import SCHEDULE
-from meshkit.mesh.consul.values import upstream_ports
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader, probe_agent, schedule_release, schedules

@@ -12,7 +12,7 @@ from dataclasses import replace
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import TOKENS
+from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

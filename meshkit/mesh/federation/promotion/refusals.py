@@ -10,13 +10,13 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.federation import Datacenter, Federation, Promotion
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import mesh_ca
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.unfinished import find_begun
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 CONSUL_ROOT = re.compile(r"Consul CA|pri-\w+\.consul\.ca\.")
 """The names that versions of Consul give the root certificates that they create."""
@@ -52,7 +52,7 @@ def check_forced(context: Context, new: Datacenter) -> None:
     keys = [
         each.reveal() for each in (secrets.gossip, secrets.upcoming.get(GOSSIP), secrets.retired.get(GOSSIP)) if each
     ]
-    used = secret_text(context.kube[new.name].get(Ref("Secret", names.GOSSIP, new.namespace)), "key")
+    used = secret_text(context.kube[new.name].get(Ref("Secret", consul_names.GOSSIP, new.namespace)), "key")
     consul = context.consul(new.name)
     if used not in keys or consul.token(secrets.tokens["bootstrap"].reveal()) is None:
         raise MeshkitError(
@@ -60,7 +60,7 @@ def check_forced(context: Context, new: Datacenter) -> None:
             hint="use the machine that last changed the federation, or add a newer backup: --backup FILE",
             scope=new.name,
         )
-    root = inspect.inspect(mesh_ca.get_active_root(context, new.name)["RootCert"])
+    root = certs.inspect(mesh_ca.get_active_root(context, new.name)["RootCert"])
     if consul.mesh_ca_settings()["Provider"] != "consul" or not CONSUL_ROOT.search(root.subject):
         raise _create_unsupported_error(context.federation, "the mesh has your own CA")
 

@@ -15,7 +15,7 @@ from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, Promotion
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import acl
-from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVER_SELECTOR
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.caller import Confirm
 from meshkit.mesh.federation.context import Context

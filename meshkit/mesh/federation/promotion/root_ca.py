@@ -16,8 +16,8 @@ from meshkit.base.model.federation import Promotion
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.promotion import uncrossed_root
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.material import PrivateKey
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import PrivateKey
 
 TASK = "root"
 KEY_SETTINGS = {"PrivateKeyType": "ec", "PrivateKeyBits": 256}
@@ -30,7 +30,7 @@ def share_key(promotion: Promotion, context: Context) -> None:
         mesh_ca.change_settings(old, {**KEY_SETTINGS, "PrivateKey": _create_key().reveal()})
     key = _read_key(context, promotion.old)
     root = mesh_ca.get_active_root(context, promotion.old)["RootCert"]
-    if not key or not inspect.is_pair(root, key.reveal()):
+    if not key or not certs.is_pair(root, key.reveal()):
         raise _create_error(promotion, promotion.old, "Consul has not created a root CA with the given key")
     mesh_ca.wait_for_root(context, "key")
     wanted = {**KEY_SETTINGS, "PrivateKey": key.reveal(), "RootCert": root}

@@ -13,7 +13,7 @@ from meshkit.clusters import deletion_plans, own_namespaces
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.protected_objects import CLAIM, is_own_secret
 from meshkit.deploy import helm_releases
-from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVER_SELECTOR
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE

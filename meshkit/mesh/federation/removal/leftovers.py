@@ -14,7 +14,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
 from meshkit.mesh.federation import components, markers
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.deploy import helm_releases
-from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVER_SELECTOR
 from meshkit.mesh.federation import markers
 from meshkit.mesh.federation.charts.official import removal, stale_resources
 from meshkit.mesh.federation.context import Context

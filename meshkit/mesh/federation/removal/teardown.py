@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import own_namespaces
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
-from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR, SERVER_SETTINGS, SERVERS
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR, SERVER_SETTINGS, SERVERS
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

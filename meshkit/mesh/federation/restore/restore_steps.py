@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.names import GATEWAY, PROBE, SERVER_CERT, SERVERS
+from meshkit.mesh.consul.consul_names import GATEWAY, PROBE, SERVER_CERT, SERVERS
 from meshkit.mesh.federation import components, future_certificates, manifests
 from meshkit.mesh.federation.backup import create
 from meshkit.mesh.federation.backup.archive import Backup
@@ -33,7 +33,7 @@ from meshkit.mesh.federation.rotation.tokens import delete_tokens
 from meshkit.mesh.federation.runner import STEPS
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.steps import certificates, datacenters, settings, trust
-from meshkit.mesh.pki.series import Series
+from meshkit.mesh.pki.authority import Series
 
 TASK = "restore"
 BEFORE = frozenset({"certificates", "preflight", "trust", "gateways"})

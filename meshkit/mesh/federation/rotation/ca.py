@@ -22,7 +22,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_own_secret
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import manifests, mounted_secrets, server_reload, shared_state
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -34,7 +34,7 @@ from meshkit.mesh.federation.rotation.replacement import CHECK
 from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.state_files import AUTHORITY
 from meshkit.mesh.federation.steps.certificates import read_time
-from meshkit.mesh.pki import inspect, profiles
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority, examine_key
 
 TASK = unfinished.CA
@@ -60,7 +60,7 @@ def _plan_with_key(context: Context) -> tuple[Change, ...]:
 
 
 def _is_unfinished(context: Context) -> bool:
-    return len(inspect.inspect_all(context.state.ca_certificate() or "")) > 1
+    return len(certs.inspect_all(context.state.ca_certificate() or "")) > 1
 
 
 def _is_created(context: Context) -> bool:
@@ -74,7 +74,7 @@ def _create(context: Context) -> None:
         new, end, old = saved.partition("-----END CERTIFICATE-----\n")
         _distribute(context, old + new + end)
     else:
-        created = Authority.create(profiles.load("ca"), context.federation.name, read_time(context))
+        created = Authority.create(certs.load_profile("ca"), context.federation.name, read_time(context))
         _distribute(context, saved + created.certificate_pem)
         if context.state.passphrase and not context.state.is_ca_key_encrypted():
             context.observe(Note("encrypting the new CA key with your passphrase, which later commands will need"))
@@ -84,7 +84,7 @@ def _create(context: Context) -> None:
 
 def _restart(context: Context, trusted: str = "") -> None:
     """Restart the chart's pods, unless they already have these CA certificates (default: the saved ones)."""
-    found = inspect.inspect_all(trusted or context.state.ca_certificate() or "")
+    found = certs.inspect_all(trusted or context.state.ca_certificate() or "")
     reason = " ".join(certificate.fingerprint for certificate in found)
     roll_out(context, lambda dc: workloads.restart_clients(context, TASK, dc, reason), keep_going=True)
 
@@ -127,7 +127,7 @@ def find_shared_passphrase(context: Context) -> bytes | None:
 
 def _distribute(context: Context, trusted: str) -> None:
     """Make the servers, and the clients that reload changed files, trust these CA certificates. Wait until they do."""
-    gateways = [names.GATEWAY_SELECTOR] if get_chart(context.federation).pods.reload_ca else []
+    gateways = [consul_names.GATEWAY_SELECTOR] if get_chart(context.federation).pods.reload_ca else []
 
     def write(dc: Datacenter) -> None:
         kube = context.kube[dc.name]
@@ -136,7 +136,7 @@ def _distribute(context: Context, trusted: str) -> None:
             if (found := kube.get(copy)) and is_own_secret(found["metadata"]):
                 kube.patch(copy, {"data": {"ca.crt": base64.b64encode(trusted.encode()).decode()}})
         server_reload.reload_ca(context, TASK, dc)
-        mounted_secrets.update(context, TASK, dc, [names.CA], [*mounted_secrets.PROGRAMS, *gateways])
+        mounted_secrets.update(context, TASK, dc, [consul_names.CA], [*mounted_secrets.PROGRAMS, *gateways])
         try:
             mesh_schedules.update_ca(context, TASK, dc, trusted)
         except MeshkitError as error:  # probes must not prevent the replacement of a stolen key

@@ -29,7 +29,7 @@ from meshkit.mesh.federation.rotation.replacement import save_secrets, save_secr
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.unfinished import CA, GOSSIP_KEY, MESH_CA, ORDER, TOKENS
-from meshkit.mesh.pki import inspect, profiles
+from meshkit.mesh.pki import certs
 
 TASK = "settle"
 TITLES = {
@@ -62,7 +62,7 @@ def _identify(context: Context, name: str) -> str:
     if name == MESH_CA:
         return str(mesh_ca.get_active_root(context, context.federation.primary.name)["ID"])
     if name == CA:
-        return inspect.inspect(context.state.ca_certificate() or "").fingerprint
+        return certs.inspect(context.state.ca_certificate() or "").fingerprint
     secrets = read_secrets(context)
     key = GOSSIP if name == GOSSIP_KEY else "bootstrap"
     newest = {GOSSIP: secrets.gossip, **secrets.tokens, **secrets.upcoming}[key]
@@ -116,8 +116,8 @@ def find_obstacles(context: Context, names: Collection[str]) -> Mapping[str, str
 
 def _find_ca_obstacle(context: Context) -> str:
     state = context.state
-    own_name = profiles.load("ca").common_name.format(federation=context.federation.name)
-    if inspect.inspect(state.ca_certificate() or "").subject != f"CN={own_name}":
+    own_name = certs.load_profile("ca").common_name.format(federation=context.federation.name)
+    if certs.inspect(state.ca_certificate() or "").subject != f"CN={own_name}":
         return "meshkit did not create this CA, and your own clients of Consul would not trust a new one"
     try:
         state.authority()

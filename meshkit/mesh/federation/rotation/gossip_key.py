@@ -15,7 +15,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends import gossip
 from meshkit.clusters.backends.client_protocols import Keyring, Ref
-from meshkit.mesh.consul.names import SERVER_SELECTOR, SERVERS
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation.replacement import CHECK, Replacement

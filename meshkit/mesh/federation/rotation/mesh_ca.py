@@ -19,14 +19,14 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.consul.names import probe_service
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.certificates import list_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation.replacement import CHECK, save_secrets_everywhere
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state import unfinished
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 TASK = unfinished.MESH_CA
 SKEW = timedelta(minutes=1)
@@ -99,7 +99,7 @@ def find_lagging_secondary(context: Context) -> str:
     newest = get_active_root(context, context.federation.primary.name)
     for dc in context.federation.secondaries:
         found = get_active_root(context, dc.name)
-        issued = (inspect.is_issued_by(pem, newest["RootCert"]) for pem in found.get("IntermediateCerts") or ())
+        issued = (certs.is_issued_by(pem, newest["RootCert"]) for pem in found.get("IntermediateCerts") or ())
         if found["RootCert"] != newest["RootCert"] or not any(issued):
             return f"{dc.name} has no intermediate CA from the new root yet"
     return ""
@@ -109,7 +109,7 @@ def _find_pending(context: Context) -> str:
     """Return which datacenter or pod does not use the newest root CA yet, or an empty string."""
     if lagging := find_lagging_secondary(context):
         return lagging
-    root = inspect.inspect(get_active_root(context, context.federation.primary.name)["RootCert"])
+    root = certs.inspect(get_active_root(context, context.federation.primary.name)["RootCert"])
     certificates, errors = list_certificates(context)
     if errors:
         raise errors[0]

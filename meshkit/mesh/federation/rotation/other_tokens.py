@@ -21,14 +21,14 @@ from meshkit.base.redaction import shorten
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul import acl, names
+from meshkit.mesh.consul import acl, consul_names
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.rotation.replacement import save_secrets_everywhere
 from meshkit.mesh.federation.rotation.tokens import PERMISSIONS
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.steps.settings import create_accessor
-from meshkit.mesh.pki.material import Token
+from meshkit.mesh.pki.secret_types import Token
 
 TASK = "other-tokens"
 """The name in ``versions.toml`` and among the due rotations. The rotation of tokens includes this step if it is due."""
@@ -98,8 +98,8 @@ def _is_privileged(token: Manifest) -> bool:
     """Return whether a token is the login of one of the chart's parts, or a login as one of meshkit's services."""
     method = token.get("AuthMethod") or ""
     services = (each["ServiceName"] for each in token.get("ServiceIdentities") or ())
-    is_reserved = any(re.match(names.RESERVED_SERVICES, name) for name in services)
-    return bool(method) and (method.startswith(names.LOCAL_AUTH_METHOD) or is_reserved)
+    is_reserved = any(re.match(consul_names.RESERVED_SERVICES, name) for name in services)
+    return bool(method) and (method.startswith(consul_names.LOCAL_AUTH_METHOD) or is_reserved)
 
 
 def _list_foreign(context: Context, datacenter: Datacenter, list_derived: ListDerived) -> Iterator[Manifest]:

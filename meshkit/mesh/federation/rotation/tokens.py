@@ -14,7 +14,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul import acl, names
+from meshkit.mesh.consul import acl, consul_names
 from meshkit.mesh.federation import mounted_secrets, node_loss
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -26,7 +26,7 @@ from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.secrets import TOKEN_NAMES
 from meshkit.mesh.federation.steps.settings import create_accessor
-from meshkit.mesh.pki.material import Secret
+from meshkit.mesh.pki.secret_types import Secret
 
 TASK = unfinished.TOKENS
 TOKENS = Replacement(frozenset(TOKEN_NAMES), "ACL tokens")
@@ -83,7 +83,9 @@ def _revoke(context: Context) -> None:
     """Delete the old tokens as soon as ACL replication works with the new token in all datacenters."""
     old = [secret for name, secret in read_secrets(context).retired.items() if name in TOKEN_NAMES]
     # The keeper and running jobs have not restarted.
-    context.each(lambda dc: mounted_secrets.update(context, TASK, dc, names.TOKENS.values(), mounted_secrets.PROGRAMS))
+    context.each(
+        lambda dc: mounted_secrets.update(context, TASK, dc, consul_names.TOKENS.values(), mounted_secrets.PROGRAMS)
+    )
 
     def pending() -> str:
         consul = context.consul(context.federation.primary.name)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from meshkit.mesh.pki.material import GossipKey, Secret, Token
+from meshkit.mesh.pki.secret_types import GossipKey, Secret, Token
 
 TOKEN_NAMES = ("bootstrap", "replication", "agent", "dns", "mesh-gateway", "probe")
 GOSSIP = "gossip"

@@ -46,10 +46,10 @@ from meshkit.mesh.federation.state.state_files import (
     has_key,
     is_intact,
 )
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import PASSPHRASE_HINT, RESTORE_HINT, Authority, combine_copies, examine_key
-from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
-from meshkit.mesh.pki.profiles import CertProfile
+from meshkit.mesh.pki.certs import CertProfile
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
 __all__ = ["AUTHORITY", "BACKUPS", "DAMAGE", "IDENTITY", "SECRETS", "FederationIdentity", "State", "has_key", "known"]
 
@@ -210,7 +210,7 @@ class State:
         content = self._read(get_certificate_file(datacenter)) or b""
         certificate, begin, key = content.decode(errors="replace").partition(KEY_BEGIN)
         private = PrivateKey(f"{begin}{key}")
-        return (certificate, private) if inspect.is_pair(certificate, private.reveal()) else None
+        return (certificate, private) if certs.is_pair(certificate, private.reveal()) else None
 
     def save_identity(self, federation: Federation, generation: int | None = None) -> FederationIdentity:
         """Save the desired state. Create an ID for a new federation, and keep the generation unless one is given."""

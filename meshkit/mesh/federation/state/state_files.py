@@ -14,7 +14,7 @@ from meshkit.base.files import formats
 from meshkit.base.model.exposure import Exposure, Place, ProxySettings
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation, Promotion
 from meshkit.mesh.federation.state.secrets import FederationSecrets
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import examine_key
 
 IDENTITY = "federation.json"
@@ -131,7 +131,7 @@ def is_intact(name: str, content: bytes) -> bool:
         return examine_key(content) != "damaged"
     if name.startswith(_SERVER):
         certificate, begin, key = content.decode(errors="replace").partition(KEY_BEGIN)
-        return inspect.is_pair(certificate, begin + key)
+        return certs.is_pair(certificate, begin + key)
     try:
         if name in (IDENTITY, SECRETS):
             (FederationIdentity if name == IDENTITY else FederationSecrets).parse(content)

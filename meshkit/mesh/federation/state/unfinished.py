@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from meshkit.base.errors import MeshkitError
 from meshkit.mesh.federation.state.secrets import GOSSIP, TOKEN_NAMES
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 # The rotations that keep old and new secrets in the state while they run.
 GOSSIP_KEY = "gossip-key"
@@ -53,6 +53,6 @@ def find_begun(state: State) -> tuple[str, ...]:
         rotations = {GOSSIP_KEY: {GOSSIP}, TOKENS: set(TOKEN_NAMES)}
         names += [name for name, replaced in rotations.items() if replaced & begun]
     with suppress(MeshkitError):
-        if len(inspect.inspect_all(state.ca_certificate() or "")) > 1:
+        if len(certs.inspect_all(state.ca_certificate() or "")) > 1:
             names.append(CA)
     return tuple(names)

@@ -17,12 +17,12 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import future_certificates, manifests, server_names, server_reload
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect, profiles
-from meshkit.mesh.pki.material import PrivateKey
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import PrivateKey
 
 TASK = "certificates"
 
@@ -81,7 +81,7 @@ def issue(context: Context, datacenter: Datacenter, now: datetime) -> tuple[str,
     if authority is None:
         text = "can't issue a server certificate, because the state directory has no CA"
         raise MeshkitError(text, hint="run the command again")
-    profile = profiles.load("server")
+    profile = certs.load_profile("server")
     name = profile.common_name.format(datacenter=datacenter.name)
     server = authority.issue(profile, server_names.create_sans(profile, datacenter), name, now)
     context.state.save_server_certificate(datacenter.name, *server)
@@ -100,8 +100,8 @@ def _find_successor(context: Context, datacenter: Datacenter, now: datetime) -> 
     if context.state.has_ca_key():
         return None
     current = future_certificates.read(context.kube[datacenter.name], datacenter).find_current(now)
-    sans = server_names.create_sans(profiles.load("server"), datacenter)
-    if current is None or any(inspect.find_faults(current[0], sans, context.state.ca_certificate() or "", now)):
+    sans = server_names.create_sans(certs.load_profile("server"), datacenter)
+    if current is None or any(certs.find_faults(current[0], sans, context.state.ca_certificate() or "", now)):
         return None
     return current
 
@@ -112,13 +112,13 @@ def _read_clock(context: Context, datacenter: Datacenter) -> datetime:
 
 def _find_change(context: Context, datacenter: Datacenter, now: datetime) -> Change | None:
     """Return the change that a datacenter needs. The step ``trust`` creates the first certificate."""
-    secret = context.kube[datacenter.name].get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
+    secret = context.kube[datacenter.name].get(Ref("Secret", consul_names.SERVER_CERT, datacenter.namespace))
     pem = secret_text(secret, "tls.crt")
     ca = context.state.ca_certificate() or ""
-    if not inspect.is_issued_by(pem, ca):
+    if not certs.is_issued_by(pem, ca):
         return None
-    sans = server_names.create_sans(profiles.load("server"), datacenter)
-    faults = "; ".join(inspect.find_faults(pem, sans, ca, now))
+    sans = server_names.create_sans(certs.load_profile("server"), datacenter)
+    faults = "; ".join(certs.find_faults(pem, sans, ca, now))
     if faults:
         return Change("replace", "server certificate", datacenter.name, faults)
     outdated = server_reload.find_outdated_servers(context, datacenter)

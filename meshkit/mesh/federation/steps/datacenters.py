@@ -19,7 +19,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import write_each
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context

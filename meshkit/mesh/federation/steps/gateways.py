@@ -17,8 +17,8 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.pod_problems import read_events
-from meshkit.mesh.consul import gateway, internal_gateway
-from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE
+from meshkit.mesh.consul import gateway_service
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SERVICE
 from meshkit.mesh.federation import advertised_address, manifests
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -57,12 +57,12 @@ def find_change(context: Context, datacenter: Datacenter) -> Change | None:
     what = f"Service {GATEWAY_SERVICE}, port {datacenter.gateway_port}"
     if found is None:
         return Change("create", what, datacenter.name)
-    if gateway.needs_new_load_balancer(datacenter, found):
+    if gateway_service.needs_new_load_balancer(datacenter, found):
         kind = "internal" if datacenter.gateway_internal else "public"
         return Change("replace", what, datacenter.name, f"the new {kind} load balancer will have another address")
     if _differs(context, datacenter, found):
         return Change("update", what, datacenter.name)
-    if not gateway.address(datacenter, found):
+    if not gateway_service.get_address(datacenter, found):
         return Change("await", "address of the mesh gateway", datacenter.name)
     return None
 
@@ -70,7 +70,7 @@ def find_change(context: Context, datacenter: Datacenter) -> Change | None:
 def _differs(context: Context, datacenter: Datacenter, found: Manifest) -> bool:
     wanted = manifests.create_gateway_service(datacenter, found)
     outdated = _is_early(found) and not _wants_early(context, datacenter)
-    return outdated or manifests.needs_apply(wanted, found) or gateway.has_other_options(datacenter, found)
+    return outdated or manifests.needs_apply(wanted, found) or gateway_service.has_other_options(datacenter, found)
 
 
 def _is_early(service: Manifest) -> bool:
@@ -90,7 +90,7 @@ def _ensure(context: Context, datacenter: Datacenter) -> None:
     readiness_gates.enable(context, datacenter)
     kube = context.kube[datacenter.name]
     found = kube.get(_ref(datacenter))
-    if found and gateway.needs_new_load_balancer(datacenter, found):
+    if found and gateway_service.needs_new_load_balancer(datacenter, found):
         _remove(context, datacenter)
         found = None
     early = _wants_early(context, datacenter)
@@ -104,9 +104,9 @@ def _ensure(context: Context, datacenter: Datacenter) -> None:
 def _refuse_public_address(context: Context, datacenter: Datacenter) -> None:
     """Raise MeshkitError if the cloud has given a public address to a Service that asks for an internal one."""
     found = context.kube[datacenter.name].get(_ref(datacenter)) if datacenter.gateway_internal else None
-    if found is None or gateway.needs_new_load_balancer(datacenter, found):
+    if found is None or gateway_service.needs_new_load_balancer(datacenter, found):
         return
-    if address := internal_gateway.find_public_address(found, context.resolve):
+    if address := gateway_service.find_public_address(found, context.resolve):
         raise MeshkitError(
             f"the load balancer of the internal gateway has the public address {address}",
             hint="check gatewayAnnotations. If your private network uses this range, set gatewayInternal: false and "
@@ -150,7 +150,7 @@ def _wait_for_address(context: Context, datacenter: Datacenter) -> None:
 def _wait_for_name(context: Context, datacenter: Datacenter) -> None:
     """Wait until a load balancer's host name resolves. A name from the user may resolve only in the clusters."""
     name = _get_address(context.kube[datacenter.name], datacenter)
-    if not gateway.is_hostname(name) or context.resolve(name):
+    if not gateway_service.is_hostname(name) or context.resolve(name):
         return
     if datacenter.gateway_address:
         context.observe(

@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import find_skew
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.concurrent_calls import call_together
-from meshkit.mesh.consul import failover, images
+from meshkit.mesh.consul import failover_entries, mesh_images
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.charts.parts import StaleFindings
 from meshkit.mesh.federation.context import Context
@@ -33,7 +33,7 @@ from meshkit.mesh.federation.preflight import (
 )
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.mesh.federation.state.state_directory import State, known
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 MINIMUM_VERSION = (1, 25)
 """The oldest supported Kubernetes version."""
@@ -117,8 +117,10 @@ def _observe(context: Context, datacenter: Datacenter, *, has_consul: bool) -> C
 def _check_failover(context: Context) -> Iterator[MeshkitError]:
     """Yield an error if mesh.yaml configures failover, but names a Consul image that is too old for it."""
     if context.federation.failover:
-        named = {dc.name: images.get_user_image(dc.values) for dc in context.federation.datacenters}
-        yield from failover.find_version_problems({name: images.get_version(image) for name, image in named.items()})
+        named = {dc.name: mesh_images.get_user_image(dc.values) for dc in context.federation.datacenters}
+        yield from failover_entries.find_version_problems(
+            {name: mesh_images.get_version(image) for name, image in named.items()}
+        )
 
 
 def _check_helm(context: Context) -> Iterator[MeshkitError]:
@@ -235,7 +237,7 @@ def _check_membership(cluster: ClusterFacts, state: State) -> Iterator[MeshkitEr
     elif marker.primary not in ("", identity.federation.primary.name):
         # The primary has the desired state, so a secondary must not be able to take its place.
         yield create_primary_error(cluster.datacenter, named=marker.primary, expected=identity.federation.primary.name)
-    elif marker.ca_fingerprint not in {ca.fingerprint for ca in inspect.inspect_all(certificate)}:
+    elif marker.ca_fingerprint not in {ca.fingerprint for ca in certs.inspect_all(certificate)}:
         yield MeshkitError(
             f"the cluster's CA differs from the CA in {state.path}",
             hint="restore the state directory from a backup",

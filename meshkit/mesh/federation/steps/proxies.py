@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import collect_together
-from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, probe_service
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, PROBE, probe_service
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import temporary_intentions

@@ -16,7 +16,7 @@ from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, collect_together, write_each
 from meshkit.mesh.consul import acl, config_entries
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, GATEWAY_NAME, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import stores

@@ -19,13 +19,13 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import write_each
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import future_certificates, manifests, server_names, server_policy, shared_state
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.steps import certificates
-from meshkit.mesh.pki import inspect, profiles
-from meshkit.mesh.pki.series import Series
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.authority import Series
 
 
 def plan(context: Context) -> tuple[Change, ...]:
@@ -60,7 +60,7 @@ def create_credentials(context: Context) -> None:
     state = context.state
     now = certificates.read_time(context)
     state.save_identity(context.federation)
-    state.ensure_authority(profiles.load("ca"), now)
+    state.ensure_authority(certs.load_profile("ca"), now)
     state.ensure_secrets()
     for datacenter in context.federation.datacenters:
         if _find_certificate_faults(context, datacenter, now):
@@ -78,7 +78,9 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
         listed = kube.list("Secret", datacenter.namespace, selector=MANAGED_SELECTOR)
     # API servers omit the kind of listed objects.
     secrets = {secret["metadata"]["name"]: {"apiVersion": "v1", "kind": "Secret"} | secret for secret in listed}
-    server = secrets.get(names.SERVER_CERT) or kube.get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
+    server = secrets.get(consul_names.SERVER_CERT) or kube.get(
+        Ref("Secret", consul_names.SERVER_CERT, datacenter.namespace)
+    )
     _use_certificate(context, datacenter, now, pem=secret_text(server, "tls.crt"), key=secret_text(server, "tls.key"))
     if server is None or not context.state.has_ca_key():
         use_future_certificate(context, datacenter, now, future_certificates.read(kube, datacenter))
@@ -149,11 +151,11 @@ def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, *,
     """Use a server certificate if it is valid and newer, because the keeper or another machine renewed it."""
     certificate = context.state.ca_certificate() or ""
     ours = context.state.server_certificate(datacenter.name)
-    sans = server_names.create_sans(profiles.load("server"), datacenter)
-    if not inspect.is_pair(pem, key) or any(inspect.find_faults(pem, sans, certificate, now)):
+    sans = server_names.create_sans(certs.load_profile("server"), datacenter)
+    if not certs.is_pair(pem, key) or any(certs.find_faults(pem, sans, certificate, now)):
         return
     is_valid = not _find_certificate_faults(context, datacenter, now)
-    if ours and is_valid and inspect.inspect(pem).not_before <= inspect.inspect(ours[0]).not_before:
+    if ours and is_valid and certs.inspect(pem).not_before <= certs.inspect(ours[0]).not_before:
         return
     context.state.use({f"server-{datacenter.name}.pem": f"{pem}{key}".encode()})
 
@@ -169,8 +171,8 @@ def _find_certificate_faults(context: Context, datacenter: Datacenter, now: date
     certificate = context.state.ca_certificate()
     if server is None or certificate is None:
         return "there is no certificate yet"
-    sans = server_names.create_sans(profiles.load("server"), datacenter)
-    return "; ".join(inspect.find_faults(server[0], sans, certificate, now))
+    sans = server_names.create_sans(certs.load_profile("server"), datacenter)
+    return "; ".join(certs.find_faults(server[0], sans, certificate, now))
 
 
 def _create_state_error(context: Context) -> MeshkitError:

@@ -17,10 +17,10 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.process.threads import Pool
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
-from meshkit.mesh.checks import check, wan
-from meshkit.mesh.checks.catalog import CONVERGENCE
+from meshkit.mesh.checks import health_check, link_checks
+from meshkit.mesh.checks.federation_checks import CONVERGENCE
 from meshkit.mesh.consul import config_entries
-from meshkit.mesh.consul.names import MESH_SELECTOR
+from meshkit.mesh.consul.consul_names import MESH_SELECTOR
 from meshkit.mesh.federation import mesh_request
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
@@ -69,11 +69,13 @@ def _wait_until_healthy(context: Context, datacenters: Sequence[Datacenter]) -> 
 
     def pending() -> str:
         state = _observe(context, datacenters)
-        context.each(partial(timers.share_members, context), map(context.get_cluster, wan.find_missing_members(state)))
+        context.each(
+            partial(timers.share_members, context), map(context.get_cluster, link_checks.find_missing_members(state))
+        )
         failure = _describe_failure(state, CONVERGENCE)
         if failure or context.clock.monotonic() > address_deadline:
             return failure
-        return _describe_failure(_omit_old_servers(state), [wan.ADDRESSES])
+        return _describe_failure(_omit_old_servers(state), [link_checks.SERVER_ADDRESSES])
 
     context.wait(TASK, context.federation.name, pending, hint=hint, pods=pods)
 
@@ -119,8 +121,8 @@ def _omit_old_servers(state: FederationState) -> FederationState:
     return replace(state, datacenters=datacenters)
 
 
-def _describe_failure(state: FederationState, checks: Sequence[check.Check[FederationState]]) -> str:
-    for result in check.run(state, checks):
+def _describe_failure(state: FederationState, checks: Sequence[health_check.Check[FederationState]]) -> str:
+    for result in health_check.run(state, checks):
         if result.verdict != "pass":
             return f'check "{result.check}" does not pass yet: {result.detail}'
     return ""

@@ -16,8 +16,8 @@ from meshkit.base.events import Finished, Progress, Started, TaskFailed
 from meshkit.base.model.changes import DatacenterUpgrade, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul import upgrades
-from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.consul import versions
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.backup import create
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -85,7 +85,7 @@ def _upgrade_groups(
 ) -> Context:
     """Upgrade one group of datacenters after the other to the next version."""
     # An interrupted run may have left servers of the series before, which the StatefulSet no longer shows.
-    leaving = [move.datacenter for move in moves if not upgrades.can_go_back(move.before.consul, move.target.consul)]
+    leaving = [move.datacenter for move in moves if not versions.can_go_back(move.before.consul, move.target.consul)]
     if not force:
         context.each(lambda dc: workloads.wait_until_ready(context, TASK, dc, SERVERS), leaving)
     run = _Upgrade(context, {move.datacenter.name: move for move in moves}, final, force)
@@ -188,7 +188,7 @@ def _format_way_back(federation: Federation, moves: Sequence[DatacenterUpgrade])
     """Return a hint for going back. ``meshkit upgrade`` needs ``--force`` for this, because the mesh is unhealthy."""
     before = moves[0].before
     version = moves[0].target.consul
-    if upgrades.can_go_back(before.consul, version):
+    if versions.can_go_back(before.consul, version):
         target = get_chart(federation).upgrades.get_installed_target(federation, moves[0].datacenter, before)
         return f"You can also go back: {format_command(federation, target)} --force"
     commands = (

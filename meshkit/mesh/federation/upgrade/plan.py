@@ -15,8 +15,8 @@ from meshkit.base.model.changes import DatacenterUpgrade, InstalledVersion, Upgr
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.rollout import get_groups
-from meshkit.mesh.consul import images, upgrades
-from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVERS
+from meshkit.mesh.consul import mesh_images, versions
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVERS
 from meshkit.mesh.consul.versions import parse_series
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -51,7 +51,7 @@ def create_plan(context: Context, target: UpgradeTarget, *, partial: bool = Fals
         raise CombinedError(
             f"can't upgrade to Consul {target.consul}; no changes were made",
             problems,
-            hint=f"see the supported upgrades: {upgrades.SOURCE}",
+            hint=f"see the supported upgrades: {versions.UPGRADE_RULES}",
         )
     route.require_local_charts(federation, stops)
     reachable = {move.datacenter.name for move in moves if not move.before.error}
@@ -94,7 +94,7 @@ def read_moves(context: Context, target: UpgradeTarget, *, partial: bool = False
                 command = f"meshkit leave {dc.name} --skip-unreachable"
                 error.hint = f"remove the datacenter if its cluster was deleted: {command}"
             raise
-        is_variant_of_target = images.has_version(installed.consul, target.consul)
+        is_variant_of_target = mesh_images.has_version(installed.consul, target.consul)
         return replace(installed, consul=target.consul) if is_variant_of_target else installed
 
     running = context.each(read)
@@ -124,12 +124,12 @@ def keep_release_series(context: Context) -> Context:
         if not dc.consul_version or federation.gitops:
             return dc
         try:
-            if upgrades.get_series(_read_server_version(context, dc)) == upgrades.get_series(dc.consul_version):
+            if versions.get_series(_read_server_version(context, dc)) == versions.get_series(dc.consul_version):
                 return dc  # without asking helm, which is slow
             installed = read_running_version(context, dc)
         except MeshkitError:
             return dc  # the cluster is new, or preflight reports the problem
-        if upgrades.get_series(installed.consul) in ("", upgrades.get_series(dc.consul_version)):
+        if versions.get_series(installed.consul) in ("", versions.get_series(dc.consul_version)):
             return dc
         command = format_command(federation, UpgradeTarget(dc.consul_version, dc.chart_version, dc.chart_path))
         text = f"keeping Consul {installed.consul}. To upgrade to {dc.consul_version}, run: {command}"
@@ -158,10 +158,10 @@ def _read_server_version(context: Context, datacenter: Datacenter) -> str:
         raise MeshkitError(
             "the cluster has no Consul servers", hint="install Consul: meshkit federate", scope=datacenter.name
         )
-    return images.get_server_version(found["spec"]["template"]["spec"]["containers"])
+    return mesh_images.get_server_version(found["spec"]["template"]["spec"]["containers"])
 
 
 def _explain_refusal(move: DatacenterUpgrade) -> str:
     if move.before.error:
         return ""
-    return upgrades.explain_refusal(move.before.consul, (*move.stops, move.target)[0].consul)
+    return versions.explain_refused_upgrade(move.before.consul, (*move.stops, move.target)[0].consul)

@@ -14,8 +14,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import DatacenterUpgrade, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
-from meshkit.mesh.consul import images, upgrades, versions, vulnerabilities
-from meshkit.mesh.consul.names import CONSUL_CHART
+from meshkit.mesh.consul import mesh_images, versions
+from meshkit.mesh.consul.consul_names import CONSUL_CHART
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.upgrade_commands import format_command, format_gitops_steps
 
@@ -25,7 +25,7 @@ def find_stops(federation: Federation, running: Iterable[str], target: UpgradeTa
     oldest = min(filter(None, running), key=versions.parse, default="")
     choose = get_chart(federation).upgrades.choose_target
     return tuple(
-        choose(federation, each, Path(target.path).parent) for each in upgrades.find_stops(oldest, target.consul)
+        choose(federation, each, Path(target.path).parent) for each in versions.find_stops(oldest, target.consul)
     )
 
 
@@ -37,14 +37,14 @@ def list_stops(moves: Iterable[DatacenterUpgrade]) -> list[UpgradeTarget]:
 def find_leaks_of_upgrade(federation: Federation, moves: Iterable[DatacenterUpgrade]) -> frozenset[str]:
     """Return the secrets that the running versions may have leaked."""
     has_chart = get_chart(federation).selects_consul
-    found = (vulnerabilities.find_leaks(move.before.consul, move.before.chart if has_chart else "") for move in moves)
+    found = (versions.find_leaks(move.before.consul, move.before.chart if has_chart else "") for move in moves)
     return frozenset().union(*found)
 
 
 def find_leaks(federation: Federation) -> frozenset[str]:
     """Return the secrets that the versions in a desired state can leak."""
     wanted = (get_desired_target(federation, dc) for dc in federation.datacenters)
-    return frozenset().union(*(vulnerabilities.find_leaks(each.consul, each.chart) for each in wanted))
+    return frozenset().union(*(versions.find_leaks(each.consul, each.chart) for each in wanted))
 
 
 def add_hint(federation: Federation, state: DatacenterState) -> DatacenterState:
@@ -52,7 +52,7 @@ def add_hint(federation: Federation, state: DatacenterState) -> DatacenterState:
     datacenter = next(dc for dc in federation.datacenters if dc.name == state.name)
     desired = get_desired_target(federation, datacenter)
     current = replace(desired, consul=state.consul_version or desired.consul)
-    newest = max(upgrades.NEWEST, current.consul, key=versions.parse)
+    newest = max(versions.NEWEST, current.consul, key=versions.parse)
     target = get_chart(federation).upgrades.choose_target(federation, newest, Path())
     hint = "" if target == current else _format_hint(federation, current, target)
     return replace(state, chart_version=desired.chart, upgrade_hint=hint)
@@ -65,7 +65,7 @@ def _format_hint(federation: Federation, current: UpgradeTarget, target: Upgrade
     downloads = [_format_download(federation, each) for each in route if each.path not in ("", current.path)]
     # Without a local file, the version of Consul selects the chart.
     command = format_command(federation, target if target.path else UpgradeTarget(target.consul))
-    has_leaks = vulnerabilities.find_leaks(current.consul, current.chart)
+    has_leaks = versions.find_leaks(current.consul, current.chart)
     action = "upgrade Consul, and replace the secrets that may have leaked" if has_leaks else "upgrade Consul"
     return f"{action}: {' && '.join([*downloads, command])}"
 
@@ -97,8 +97,8 @@ def _format_download(federation: Federation, target: UpgradeTarget) -> str:
 def get_desired_target(federation: Federation, datacenter: Datacenter) -> UpgradeTarget:
     """Return a datacenter's desired versions. Only a chart that selects Consul has vulnerabilities of its own."""
     chart = get_chart(federation)
-    image = images.get_user_image(datacenter.values).partition("@")[0]
-    consul = images.get_version(image) if image else chart.values.get_consul_version(federation, datacenter)
+    image = mesh_images.get_user_image(datacenter.values).partition("@")[0]
+    consul = mesh_images.get_version(image) if image else chart.values.get_consul_version(federation, datacenter)
     if not chart.selects_consul:
         return UpgradeTarget(consul)
     own = federation.with_chart_of(datacenter)

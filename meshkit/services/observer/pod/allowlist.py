@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl, quote, urlencode
 
 from meshkit.base.model.observer_protocol import CERTIFICATE, REFUSED, Request
 from meshkit.base.pod.pod_kubernetes import Object
-from meshkit.mesh.consul.names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
+from meshkit.mesh.consul.consul_names import GATEWAY, HTTPS_PORT, KEEPER, PROBE, SERVERS
 from meshkit.services.expose.pod.proxy_names import ADMIN_PORT, AGENT_PORT, PROXY
 from meshkit.services.observer.pod.errors import RelayError
 from meshkit.services.observer.pod.scopes import Scope

@@ -27,7 +27,7 @@ from meshkit.base.pod import keeper_addresses, pod_http
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_kubernetes import ApiClient, Object
 from meshkit.base.pod.timed_http import ServerVerification
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, HTTPS_PORT
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, HTTPS_PORT
 from meshkit.services.observer.pod import scopes, tunnels
 from meshkit.services.observer.pod.allowlist import AllowedPage, Allowlist
 from meshkit.services.observer.pod.errors import RelayError

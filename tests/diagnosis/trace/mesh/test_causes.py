@@ -20,7 +20,7 @@ from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 UNSEEN_SOCKETS = Pod("backend", "shop", "10.42.0.5", ready=True)
 PUBLIC_ALONE = {"public_listener:10.42.1.5:20000": ("10.42.1.5", 20000)}

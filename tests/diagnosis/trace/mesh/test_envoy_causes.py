@@ -31,7 +31,7 @@ from meshkit.diagnosis.trace.mesh import settings
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement
 from meshkit.diagnosis.trace.mesh.token_check import DNS
-from meshkit.mesh.consul import envoy_listeners
+from meshkit.mesh.consul import envoy_admin
 
 CUT = both(changes.cut(source=None, destination=None), changes.measurements(END_TO_END=seen.TIMEOUT))
 
@@ -227,12 +227,10 @@ def test_parse_listeners_finds_routes_from_rds() -> None:
     routes = [{"match": {"path": "/off"}, "route": {"timeout": "0s"}}, {"match": {"prefix": "/"}, "route": {}}]
     tables = {"dynamic_route_configs": [{"route_config": {"name": "backend", "virtual_hosts": [{"routes": routes}]}}]}
 
-    (found,) = envoy_listeners.parse_listeners(
-        [{"active_state": {"listener": listener}}, {"warming_state": {}}], tables
-    )
+    (found,) = envoy_admin.parse_listeners([{"active_state": {"listener": listener}}, {"warming_state": {}}], tables)
 
     assert (found.port, found.prefix) == (9000, "http.up.")
-    assert [found.list_limits(envoy_listeners.ROUTE_TIMEOUT, path) for path in ("/off?a=b", "/")] == [[], [15.0]]
+    assert [found.list_limits(envoy_admin.ROUTE_TIMEOUT, path) for path in ("/off?a=b", "/")] == [[], [15.0]]
 
 
 def test_own_success_of_unreadable_source_sidecar_is_not_healthy() -> None:

@@ -22,7 +22,7 @@ from meshkit.diagnosis.trace.mesh.causes import control_plane
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import CONSUL, Evidence, Measurement
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 
 def named(evidence: Evidence) -> tuple[str, str]:

@@ -21,7 +21,7 @@ from meshkit.base.model.changes import InstalledVersion
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.helm_client import HelmClient
-from meshkit.mesh.consul import config_entries, names
+from meshkit.mesh.consul import config_entries, consul_names
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import compare_and_set, components, datacenter_values, manifests, runner
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -29,7 +29,7 @@ from meshkit.mesh.federation.charts.description import read_chart
 from meshkit.mesh.federation.charts.interface import ConsulChart
 from meshkit.mesh.federation.install import upgrade_target
 from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
-from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
 FEDERATIONS = {"light": described(), "official": officially(described())}
 SECRETS = FederationSecrets(GossipKey.create(), {name: Token.create() for name in TOKEN_NAMES})
@@ -58,7 +58,7 @@ def values(chart: ConsulChart, federation: Federation, datacenter: Datacenter) -
 @pytest.fixture(scope="module")
 def rendered(chart: ConsulChart, federation: Federation, values: dict[str, Any]) -> list[Manifest]:
     helm = HelmClient("eks", executable=str(find_lab_tool("helm")))
-    return list(helm.template(names.CONSUL_RELEASE, "consul", chart.source.get_path(federation), values))
+    return list(helm.template(consul_names.CONSUL_RELEASE, "consul", chart.source.get_path(federation), values))
 
 
 @pytest.fixture
@@ -108,7 +108,9 @@ def test_capabilities_match_rendering(chart, rendered):
 
 def test_server_api_comes_from_chart_or_from_meshkit(chart, datacenter, rendered):
     services = [*rendered, *chart.values.create_objects(datacenter, lambda _: None)]
-    found = [each for each in services if (each["kind"], each["metadata"]["name"]) == ("Service", names.SERVER_API)]
+    found = [
+        each for each in services if (each["kind"], each["metadata"]["name"]) == ("Service", consul_names.SERVER_API)
+    ]
     assert len(found) == 1
 
 

@@ -15,7 +15,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.consul import config_entries, names
+from meshkit.mesh.consul import config_entries, consul_names
 from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.gitops import argocd, files, rendering
 from meshkit.mesh.federation.gitops.files import FileFormat
@@ -103,8 +103,8 @@ def test_first_rendering_has_placeholders(world: FakeFederation) -> None:
     texts = files.render_files(found, None, REPOSITORY)
     assert json.loads(loaded(texts["aks/meshkit.yaml"])[1]["data"]["federation.json"])["id"] == PENDING
     assert [s["metadata"]["name"] for s in loaded(texts["eks/secrets.yaml"])] == list(found[1].keys)
-    assert names.TOKENS["bootstrap"] in found[0].keys
-    assert names.TOKENS["bootstrap"] not in found[1].keys
+    assert consul_names.TOKENS["bootstrap"] in found[0].keys
+    assert consul_names.TOKENS["bootstrap"] not in found[1].keys
     assert not world.state.path.exists()
 
 

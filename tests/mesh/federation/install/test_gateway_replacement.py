@@ -13,7 +13,7 @@ from fakes.workloads import SERVER_ADDRESS
 from meshkit.base.errors import DeadlineError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
+from meshkit.mesh.consul.consul_names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official.gateway_registration import CONTROLLER_LABEL
 from meshkit.mesh.federation.install import gateway_replacement

@@ -14,7 +14,7 @@ from fakes.helm import FakeHelm
 from meshkit.base.errors import DeadlineError
 from meshkit.base.events import Note, Progress
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul.names import GATEWAY
+from meshkit.mesh.consul.consul_names import GATEWAY
 from meshkit.mesh.federation import components, runner
 from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
 from meshkit.mesh.federation.install import gateway_replacement, gateway_rollout, workloads

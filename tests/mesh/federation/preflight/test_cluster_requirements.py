@@ -14,7 +14,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.consul.placement import Placement
+from meshkit.mesh.consul.pod_placement import Placement
 from meshkit.mesh.federation.charts.light.chart import LIGHT
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import defaults

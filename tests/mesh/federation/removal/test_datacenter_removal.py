@@ -15,7 +15,7 @@ from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError, U
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change
 from meshkit.clusters.backends.client_protocols import Consul, Ref
-from meshkit.mesh.consul.names import auth_method
+from meshkit.mesh.consul.consul_names import auth_method
 from meshkit.mesh.federation import markers, runner
 from meshkit.mesh.federation.charts.official import source
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP

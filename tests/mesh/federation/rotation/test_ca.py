@@ -18,7 +18,7 @@ from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.rotation import catalog, certificates
 from meshkit.mesh.federation.rotation.ca import STEPS, STEPS_WITH_RESTARTS
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.probes.control import schedules
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
@@ -30,12 +30,12 @@ def check_ca(mesh: FakeFederation, old: str) -> None:
     """Check that all datacenters trust only a new CA, and use certificates from it."""
     new = mesh.state.ca_certificate()
     assert new
-    assert len(inspect.inspect_all(new)) == 1
+    assert len(certs.inspect_all(new)) == 1
     assert new != old
     for name, cluster in mesh.clusters.items():
         assert secret_text(cluster.find(CA), "tls.crt") == new
-        assert inspect.is_issued_by(secret_text(cluster.find(SERVER), "tls.crt"), new)
-        assert inspect.is_issued_by(mesh.wan.certificate(name, "consul-server-0"), new)
+        assert certs.is_issued_by(secret_text(cluster.find(SERVER), "tls.crt"), new)
+        assert certs.is_issued_by(mesh.wan.certificate(name, "consul-server-0"), new)
     assert mesh.wan.reaches("aks", "eks")
     assert not [change for step, changes in runner.plan(mesh.context()) for change in changes if step.name == "trust"]
 
@@ -150,7 +150,7 @@ def test_official_chart_waits_for_applications(official: FakeFederation) -> None
         "eks: pod shop/debug (no command can restart it: delete it, and create it again)",
         "eks: pod shop/web-5d8f-x",
     ]
-    assert all(inspect.is_issued_by(official.wan.certificate(name, "consul-server-0"), old) for name in ("aks", "eks"))
+    assert all(certs.is_issued_by(official.wan.certificate(name, "consul-server-0"), old) for name in ("aks", "eks"))
     for name in ("web-5d8f-x", "db-0", "debug"):
         inject(eks, name, secret_text(eks.find(CA), "tls.crt"))
     runner.run(official.next_run(), STEPS_WITH_RESTARTS)
@@ -176,7 +176,7 @@ def test_renewal_does_not_use_ca_that_applications_lack(official: FakeFederation
     runner.run(official.context(), STEPS_WITH_RESTARTS[:4])
     with pytest.raises(MeshkitError, match="trust only the old CA"):
         runner.run(official.context(), certificates.STEPS)
-    assert inspect.is_issued_by(secret_text(official.clusters["eks"].find(SERVER), "tls.crt"), old)
+    assert certs.is_issued_by(secret_text(official.clusters["eks"].find(SERVER), "tls.crt"), old)
 
 
 def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFederation) -> None:
@@ -188,7 +188,7 @@ def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFe
             {"kind": "Deployment", "metadata": {"name": name, "namespace": "consul", "labels": labels}, "spec": spec}
         )
     runner.run(official.context(), STEPS_WITH_RESTARTS)
-    new = inspect.inspect(read_ca(official)).fingerprint
+    new = certs.inspect(read_ca(official)).fingerprint
     restarted = [each["metadata"]["name"] for each in aks.every("Deployment") if new in repr(each)]
     assert restarted == ["consul-connect-injector", "consul-ingress-gateway", "consul-mesh-gateway"]
 

@@ -13,7 +13,7 @@ import pytest
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import DeadlineError, UnreachableError
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.rotation import catalog
 from meshkit.mesh.federation.rotation.replacement import CHECK, HEALTH_TIMEOUT_S

@@ -18,8 +18,8 @@ from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation.mesh_yaml.build import from_arguments
 from meshkit.mesh.federation.state.state_directory import TOKEN_NAMES, State, known, root
-from meshkit.mesh.pki import profiles
-from meshkit.mesh.pki.inspect import inspect
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.certs import inspect
 
 NOW = datetime(2030, 1, 2, tzinfo=UTC)
 FEDERATION = from_arguments(["aks", "eks"])
@@ -34,13 +34,13 @@ def state() -> State:
 def fill(state: State, federation: Federation = FEDERATION) -> None:
     """Write all files in the order in which a first run writes them."""
     state.save_identity(federation)
-    state.ensure_authority(profiles.load("ca"), NOW)
+    state.ensure_authority(certs.load_profile("ca"), NOW)
     state.ensure_secrets()
     authority = state.authority()
     assert authority
     for dc in federation.datacenters:
-        sans = profiles.load("server").sans(datacenter=dc.name, namespace=dc.namespace)
-        state.save_server_certificate(dc.name, *authority.issue(profiles.load("server"), sans, dc.name, NOW))
+        sans = certs.load_profile("server").sans(datacenter=dc.name, namespace=dc.namespace)
+        state.save_server_certificate(dc.name, *authority.issue(certs.load_profile("server"), sans, dc.name, NOW))
 
 
 def test_reading_unknown_federation_creates_nothing(state: State) -> None:
@@ -66,7 +66,7 @@ def test_second_run_changes_no_file(state: State) -> None:
     fill(state)
     before = {file.name: file.read_bytes() for file in state.path.iterdir()}
     identity = state.save_identity(FEDERATION)
-    state.ensure_authority(profiles.load("ca"), datetime(2031, 1, 1, tzinfo=UTC))
+    state.ensure_authority(certs.load_profile("ca"), datetime(2031, 1, 1, tzinfo=UTC))
     state.ensure_secrets()
     assert {file.name: file.read_bytes() for file in state.path.iterdir()} == before
     assert state.identity() == identity
@@ -190,13 +190,13 @@ def test_ca_key_needs_its_passphrase() -> None:
 def test_wrong_passphrase_keeps_ca() -> None:
     fill(State("mesh", b"right"))
     before = (root() / "mesh" / "authority.pem").read_bytes()
-    State("mesh", b"wrong").ensure_authority(profiles.load("ca"), NOW)
+    State("mesh", b"wrong").ensure_authority(certs.load_profile("ca"), NOW)
     assert (root() / "mesh" / "authority.pem").read_bytes() == before
 
 
 LOADS: dict[str, Callable[[State], object]] = {
     "federation.json": lambda s: s.save_identity(FEDERATION),
-    "authority.pem": lambda s: s.ensure_authority(profiles.load("ca"), NOW),
+    "authority.pem": lambda s: s.ensure_authority(certs.load_profile("ca"), NOW),
     "secrets.json": lambda s: s.ensure_secrets(),
 }
 

@@ -14,20 +14,20 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import runner, server_reload
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.steps import certificates
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.inspect import CertificateInfo
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.certs import CertificateInfo
 
 HOUR, DAY = timedelta(hours=1), timedelta(days=1)
 
 
 def read_certificate(mesh: FakeFederation, datacenter: str) -> CertificateInfo:
     """Return the server certificate in a cluster's Secret."""
-    secret = mesh.clusters[datacenter].find(Ref("Secret", names.SERVER_CERT, "consul"))
-    return inspect.inspect(secret_text(secret, "tls.crt"))
+    secret = mesh.clusters[datacenter].find(Ref("Secret", consul_names.SERVER_CERT, "consul"))
+    return certs.inspect(secret_text(secret, "tls.crt"))
 
 
 def list_generations(mesh: FakeFederation) -> dict[str, int]:
@@ -35,7 +35,10 @@ def list_generations(mesh: FakeFederation) -> dict[str, int]:
 
     If a generation changes, Kubernetes restarts the servers.
     """
-    found = {name: cluster.find(Ref("StatefulSet", names.SERVERS, "consul")) for name, cluster in mesh.clusters.items()}
+    found = {
+        name: cluster.find(Ref("StatefulSet", consul_names.SERVERS, "consul"))
+        for name, cluster in mesh.clusters.items()
+    }
     return {name: servers["metadata"]["generation"] for name, servers in found.items() if servers}
 
 
@@ -62,7 +65,7 @@ def test_renewal_restarts_no_server(mesh: FakeFederation, days: int) -> None:
 def test_expired_certificate_of_stopped_servers_is_renewed_first(mesh: FakeFederation) -> None:
     """Servers that start during the run must not get the expired certificate."""
     cluster = mesh.clusters["eks"]
-    cluster.delete(Ref("StatefulSet", names.SERVERS, "consul"))
+    cluster.delete(Ref("StatefulSet", consul_names.SERVERS, "consul"))
     mesh.clock.advance(400 * DAY.total_seconds())
     planned = certificates.plan(mesh.context())
     assert [(change.action, change.datacenter) for change in planned] == [("replace", "aks"), ("replace", "eks")]

@@ -16,7 +16,7 @@ from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import preflight
-from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki import certs
 
 GOOD = ClusterFacts(
     "aks", "v1.34.4", uid="one", skew_s=0.0, context="aks", storage_class="standard", may_have_load_balancer=True
@@ -271,7 +271,7 @@ def test_invalid_marker_is_an_error(mesh: FakeFederation) -> None:
 
 def test_another_ca_is_an_error(mesh: FakeFederation) -> None:
     (mesh.state.path / "authority.pem").unlink()
-    mesh.state.ensure_authority(profiles.load("ca"), mesh.clock.now())
+    mesh.state.ensure_authority(certs.load_profile("ca"), mesh.clock.now())
     with pytest.raises(CombinedError) as raised:
         preflight.plan(mesh.context())
     assert all("the cluster's CA differs" in error.message for error in raised.value.errors)

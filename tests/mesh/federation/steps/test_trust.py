@@ -11,16 +11,16 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.steps import trust
-from meshkit.mesh.pki import inspect, profiles
+from meshkit.mesh.pki import certs
 
 YEAR = timedelta(days=365)
 
 
 def get_server_fingerprint(mesh: FakeFederation, datacenter: str) -> str:
     """Return the fingerprint of a cluster's server certificate."""
-    return inspect.inspect(read_secret(mesh, datacenter, names.SERVER_CERT, "tls.crt")).fingerprint
+    return certs.inspect(read_secret(mesh, datacenter, consul_names.SERVER_CERT, "tls.crt")).fingerprint
 
 
 def read_secret(mesh: FakeFederation, datacenter: str, secret: str, key: str) -> str:
@@ -35,11 +35,15 @@ def list_secrets(mesh: FakeFederation, datacenter: str) -> set[str]:
 
 
 def test_only_primary_has_bootstrap_token(mesh: FakeFederation) -> None:
-    everywhere = {names.CA, names.SERVER_CERT, names.FUTURE_CERTS, names.GOSSIP, "meshkit-state"} | {
-        secret for name, secret in names.TOKENS.items() if name not in ("bootstrap", "replication")
-    }
-    assert list_secrets(mesh, "aks") == everywhere | {names.TOKENS["bootstrap"]}
-    assert list_secrets(mesh, "eks") == everywhere | {names.TOKENS["replication"]}
+    everywhere = {
+        consul_names.CA,
+        consul_names.SERVER_CERT,
+        consul_names.FUTURE_CERTS,
+        consul_names.GOSSIP,
+        "meshkit-state",
+    } | {secret for name, secret in consul_names.TOKENS.items() if name not in ("bootstrap", "replication")}
+    assert list_secrets(mesh, "aks") == everywhere | {consul_names.TOKENS["bootstrap"]}
+    assert list_secrets(mesh, "eks") == everywhere | {consul_names.TOKENS["replication"]}
 
 
 def test_no_cluster_has_ca_key(mesh: FakeFederation) -> None:
@@ -50,15 +54,15 @@ def test_no_cluster_has_ca_key(mesh: FakeFederation) -> None:
             for data in secret["data"].values()
             if b"PRIVATE KEY" in base64.b64decode(data)
         ]
-        assert keys == [names.FUTURE_CERTS] * 14 + [names.SERVER_CERT]
+        assert keys == [consul_names.FUTURE_CERTS] * 14 + [consul_names.SERVER_CERT]
     authority = (mesh.state.path / "authority.pem").read_text().partition("PRIVATE KEY-----\n")[2][:60]
     assert authority
-    assert authority not in read_secret(mesh, "aks", names.SERVER_CERT, "tls.key")
+    assert authority not in read_secret(mesh, "aks", consul_names.SERVER_CERT, "tls.key")
 
 
 def test_datacenters_share_ca_and_gossip_key(mesh: FakeFederation) -> None:
-    assert read_secret(mesh, "aks", names.CA, "tls.crt") == read_secret(mesh, "eks", names.CA, "tls.crt")
-    assert read_secret(mesh, "aks", names.GOSSIP, "key") == read_secret(mesh, "eks", names.GOSSIP, "key")
+    assert read_secret(mesh, "aks", consul_names.CA, "tls.crt") == read_secret(mesh, "eks", consul_names.CA, "tls.crt")
+    assert read_secret(mesh, "aks", consul_names.GOSSIP, "key") == read_secret(mesh, "eks", consul_names.GOSSIP, "key")
     assert get_server_fingerprint(mesh, "aks") != get_server_fingerprint(mesh, "eks")
 
 
@@ -74,14 +78,14 @@ def test_datacenters_share_ca_and_gossip_key(mesh: FakeFederation) -> None:
 def test_server_certificate_is_renewed_after_two_thirds_of_its_life(
     mesh: FakeFederation, age: timedelta, *, replaced: bool
 ) -> None:
-    before, authority = get_server_fingerprint(mesh, "eks"), read_secret(mesh, "eks", names.CA, "tls.crt")
+    before, authority = get_server_fingerprint(mesh, "eks"), read_secret(mesh, "eks", consul_names.CA, "tls.crt")
     mesh.clock.advance(age.total_seconds())
     changes = trust.plan(mesh.context())
     assert {c.action for c in changes} == ({"replace"} if replaced else set())
     assert {c.datacenter for c in changes} == ({"aks", "eks"} if replaced else set())
     trust.act(mesh.context())
     assert (get_server_fingerprint(mesh, "eks") != before) is replaced
-    assert read_secret(mesh, "eks", names.CA, "tls.crt") == authority
+    assert read_secret(mesh, "eks", consul_names.CA, "tls.crt") == authority
     assert trust.plan(mesh.context()) == ()
 
 
@@ -89,7 +93,7 @@ def test_certificate_with_other_names_is_replaced(mesh: FakeFederation) -> None:
     other = mesh.state.server_certificate("aks")
     assert other
     mesh.state.save_server_certificate("eks", *other)
-    for name in (names.SERVER_CERT, names.FUTURE_CERTS):
+    for name in (consul_names.SERVER_CERT, consul_names.FUTURE_CERTS):
         mesh.clusters["eks"].remove(Ref("Secret", name, "consul"))
     change, _ = trust.plan(mesh.context())
     assert (change.action, change.datacenter) == ("replace", "eks")
@@ -99,7 +103,7 @@ def test_certificate_with_other_names_is_replaced(mesh: FakeFederation) -> None:
 
 
 def test_certificate_has_names_from_values(mesh: FakeFederation) -> None:
-    profile = profiles.load("server").sans(datacenter="eks", namespace="consul")
+    profile = certs.load_profile("server").sans(datacenter="eks", namespace="consul")
     for dns, ip in ((["consul.example.com", "localhost"], ["::1", "2001:DB8::0:1"]), ([], []), (["*.example.com"], [])):
         tls = {"serverAdditionalDNSSANs": dns, "serverAdditionalIPSANs": ip}
         aks, eks = mesh.federation.datacenters
@@ -109,12 +113,14 @@ def test_certificate_has_names_from_values(mesh: FakeFederation) -> None:
         assert replaced == [("eks", "DNS names or IP addresses have changed")] * 2  # also the future certificates
         trust.act(mesh.context())
         assert trust.plan(mesh.context()) == ()
-        found = inspect.inspect(read_secret(mesh, "eks", names.SERVER_CERT, "tls.crt")).sans
+        found = certs.inspect(read_secret(mesh, "eks", consul_names.SERVER_CERT, "tls.crt")).sans
         assert found.dns == (*profile.dns, *(name for name in dns if name != "localhost"))
         assert found.ip == (*profile.ip, *(["2001:db8::1"] if ip else []))
 
 
-@pytest.mark.parametrize("secret", sorted({names.CA, names.SERVER_CERT, names.GOSSIP, names.TOKENS["agent"]}))
+@pytest.mark.parametrize(
+    "secret", sorted({consul_names.CA, consul_names.SERVER_CERT, consul_names.GOSSIP, consul_names.TOKENS["agent"]})
+)
 @pytest.mark.parametrize("damage", ["deleted", "changed"])
 def test_deleted_or_changed_secret_is_restored(mesh: FakeFederation, secret: str, damage: str) -> None:
     ref = Ref("Secret", secret, "consul")
@@ -135,7 +141,7 @@ def test_deleted_or_changed_secret_is_restored(mesh: FakeFederation, secret: str
 
 def test_additional_labels_are_ignored(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].patch(
-        Ref("Secret", names.GOSSIP, "consul"), {"metadata": {"labels": {"cost-center": "7"}}, "immutable": False}
+        Ref("Secret", consul_names.GOSSIP, "consul"), {"metadata": {"labels": {"cost-center": "7"}}, "immutable": False}
     )
     assert trust.plan(mesh.context()) == ()
 

@@ -17,7 +17,7 @@ from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem
-from meshkit.mesh.checks import wan
+from meshkit.mesh.checks import link_checks
 from meshkit.mesh.federation import mesh_request
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.steps import verify
@@ -65,7 +65,7 @@ def outdated(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFeder
     def detect(state: FederationState) -> list[Problem]:
         return [Problem(f"aks has the old address of {each.name}", "aks") for each in state.datacenters[1].servers]
 
-    monkeypatch.setattr(wan, "ADDRESSES", replace(wan.ADDRESSES, detect=detect))
+    monkeypatch.setattr(link_checks, "SERVER_ADDRESSES", replace(link_checks.SERVER_ADDRESSES, detect=detect))
     set_uptime(mesh.clusters["aks"], 0)
     return mesh
 

@@ -7,7 +7,7 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 
 

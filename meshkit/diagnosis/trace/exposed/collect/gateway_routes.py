@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import is_ready
-from meshkit.mesh.consul import envoy
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR, service_sni
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, service_sni
 from meshkit.mesh.federation.context import Context
 
 
@@ -19,9 +19,9 @@ def read_routes(context: Context, datacenter: str, service: str) -> dict[str, se
         name = pod["metadata"]["name"]
         if not is_ready(pod) or pod["metadata"].get("deletionTimestamp"):
             continue
-        (text,) = kube.loopback_get(name, namespace, envoy.ADMIN_PORT, (envoy.CLUSTERS,))
+        (text,) = kube.loopback_get(name, namespace, envoy_admin.ADMIN_PORT, (envoy_admin.CLUSTERS,))
         try:
-            clusters = envoy.parse_clusters(envoy.parse_document(text), {}).values()
+            clusters = envoy_admin.parse_clusters(envoy_admin.parse_document(text), {}).values()
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise MeshkitError(f"can't read the response of pod {name}", scope=datacenter) from error
         routes = (cluster for cluster in clusters if cluster.name.startswith(prefix))

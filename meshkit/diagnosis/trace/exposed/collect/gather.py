@@ -32,7 +32,7 @@ from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.diagnosis.trace.mesh.measurement_keys import BOTH_DIRECTIONS, FORWARD
-from meshkit.mesh.consul.names import probe_service
+from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.proxy_names import READY, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Json

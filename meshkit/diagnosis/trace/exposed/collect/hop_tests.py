@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.exposed import legs
 from meshkit.diagnosis.trace.exposed.collect.steps import STEP_S
 from meshkit.diagnosis.trace.exposed.evidence import HOP_TESTS, ExposedEvidence, Proxies
 from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, probe_service
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import hop_series

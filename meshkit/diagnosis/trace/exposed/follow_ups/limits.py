@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.exposed.causes.proxies import LOGS
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
-from meshkit.mesh.consul import envoy, gateway_refusals
+from meshkit.mesh.consul import envoy_admin
 
 LIMITS = frozenset({"proxies_connection_limit", "proxies_memory_limit"})
 
@@ -37,9 +37,11 @@ def explain_gateways(subject: Subject) -> Conclusion:
 
 
 def _read_refusal(kube: Kube, pod: Manifest) -> str:
-    paths = (gateway_refusals.STATS, envoy.CLUSTERS)
-    stats, clusters = kube.loopback_get(get_name(pod), pod["metadata"]["namespace"], envoy.ADMIN_PORT, paths)
+    paths = (envoy_admin.REFUSAL_STATS, envoy_admin.CLUSTERS)
+    stats, clusters = kube.loopback_get(get_name(pod), pod["metadata"]["namespace"], envoy_admin.ADMIN_PORT, paths)
     try:
-        return next(gateway_refusals.describe(envoy.parse_counters(stats), envoy.parse_document(clusters)), "")
+        return next(
+            envoy_admin.describe_refusals(envoy_admin.parse_counters(stats), envoy_admin.parse_document(clusters)), ""
+        )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise MeshkitError(f"can't read the response of pod {get_name(pod)}") from error

@@ -16,9 +16,9 @@ from meshkit.diagnosis.trace.exposed.evidence import CONNECTED
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
-from meshkit.mesh.checks import volumes
-from meshkit.mesh.checks.check import fill_placeholders
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.checks import server_checks
+from meshkit.mesh.checks.health_check import fill_placeholders
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation import server_volumes
 from meshkit.services.expose.pod.proxy_names import MESH_PORT, POD_LABELS, REFUSAL, UNREACHABLE
 
@@ -73,7 +73,7 @@ def explain_consul(subject: Subject) -> Conclusion | None:
     namespace = subject.context.get_cluster(subject.side.place.datacenter).namespace
     for volume in server_volumes.find_full(kube, namespace):
         if volume.is_certain:
-            problem = volumes.describe(subject.side.place.datacenter, volume)
+            problem = server_checks.describe_volume(subject.side.place.datacenter, volume)
             return Conclusion(problem.text, fill_placeholders(problem.fix, kube.context, namespace))
     servers = list_pods(kube, namespace, SERVER_SELECTOR)
     unready = pods.explain_workload(kube, Ref("StatefulSet", SERVERS, namespace), SERVER_SELECTOR)

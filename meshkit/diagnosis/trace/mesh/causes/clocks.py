@@ -11,7 +11,7 @@ from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy_proxy import ProxyCertificate
+from meshkit.mesh.consul.envoy_admin import ProxyCertificate
 
 CAUSES = Causes[Evidence]("control plane")
 

@@ -13,7 +13,7 @@ from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, UnreachableCluster
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
-from meshkit.mesh.checks import volumes
+from meshkit.mesh.checks import server_checks
 
 VOLUME_FULL = "consul_volume_full"
 SERVERS_DOWN = frozenset({"no_leader", "servers_unreachable"})
@@ -42,14 +42,16 @@ def _stops_servers(_: Evidence, own: Finding, other: Finding) -> bool:
     "the volume of a Consul server is full",
     symptom="existing connections work, but changes fail, and the server loses its leadership",
     evidence="the server has logged that no space is left on the device",
-    fix=volumes.FIX,
+    fix=server_checks.VOLUME_FIX,
     severity="warning",
     leads_to=_stops_servers,
 )
 def _detect_full_volume(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         for volume in side.full_volumes:
-            yield replace(volumes.describe(side.datacenter, volume), severity=None if volume.is_certain else "note")
+            yield replace(
+                server_checks.describe_volume(side.datacenter, volume), severity=None if volume.is_certain else "note"
+            )
 
 
 @CAUSES.add(

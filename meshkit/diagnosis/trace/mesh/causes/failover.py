@@ -7,7 +7,7 @@ from meshkit.diagnosis.trace.common.consul_values import ChainTarget
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import request_progress
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 EJECTED = "failed_outlier_check"
 """Envoy's flag for endpoints that Envoy has ejected for a while, because connections to the endpoints failed."""

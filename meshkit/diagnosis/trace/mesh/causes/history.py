@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy import CONTAINERS
+from meshkit.mesh.consul.envoy_admin import CONTAINERS
 
 CAUSES = Causes[Evidence]("service")
 

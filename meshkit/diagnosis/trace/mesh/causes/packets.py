@@ -7,7 +7,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import gateways, nat
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
+from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 ALL_ADDRESSES = ("0.0.0.0", "::", "0:0:0:0:0:0:0:0")  # noqa: S104 - addresses that others listen on
 DROPPED = frozenset({"timeout_connect", "unreachable", "no_route", "prohibited"})

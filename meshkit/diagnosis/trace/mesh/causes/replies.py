@@ -13,7 +13,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.envoy_admin import Proxy
 
 MAX_BODY_LENGTH = 160
 USUAL_FILTERS = ("router", "rbac", "grpc_stats", "grpc_http1_bridge", "header_to_metadata")

@@ -9,7 +9,7 @@ from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.envoy import ADMIN_PORT
+from meshkit.mesh.consul.envoy_admin import ADMIN_PORT
 
 READY_PORT = 20200
 """The port of Envoy's readiness probe."""

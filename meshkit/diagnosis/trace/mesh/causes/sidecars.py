@@ -9,10 +9,8 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.components import envoys, find_failed, list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import DESTINATION_POD, SOURCE_POD, ConsulView, Evidence
-from meshkit.mesh.consul.envoy import CONTAINERS
-from meshkit.mesh.consul.envoy_proxy import Proxy
-from meshkit.mesh.consul.gateway_refusals import OUT_OF_MEMORY
-from meshkit.mesh.consul.names import service_sni
+from meshkit.mesh.consul.consul_names import service_sni
+from meshkit.mesh.consul.envoy_admin import CONTAINERS, OUT_OF_MEMORY, Proxy
 
 SERF_CHECK = "Serf Health Status"
 """The health check that Consul adds to nodes with a client agent."""

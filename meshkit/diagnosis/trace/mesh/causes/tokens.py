@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Need, TokenCheck
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.envoy_admin import Proxy
 
 MAX_RIGHTS = 4
 OWN_DESCRIPTION = "meshkit: "

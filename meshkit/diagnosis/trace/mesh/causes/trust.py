@@ -10,7 +10,7 @@ from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import clocks
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
-from meshkit.mesh.consul.envoy_proxy import ProxyCertificate
+from meshkit.mesh.consul.envoy_admin import ProxyCertificate
 
 MIN_LIFE_LEFT = 0.1
 """Minimum remaining share of a certificate's lifetime. Consul renews certificates before this share is reached."""

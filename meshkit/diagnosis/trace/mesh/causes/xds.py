@@ -7,7 +7,7 @@ from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.mesh.consul.names import service_sni
+from meshkit.mesh.consul.consul_names import service_sni
 
 MAX_ERROR_LENGTH = 240
 

@@ -16,11 +16,11 @@ from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
 from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd
-from meshkit.mesh.consul import names
-from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
+from meshkit.mesh.consul import consul_names
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.mesh.federation import advertised_address, node_loss
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 READ_SOCKETS = ("cat", "/proc/net/tcp", "/proc/net/tcp6")
 NO_PROGRAM = ("executable file not found", "executable file `cat` not found")
@@ -129,20 +129,22 @@ def find_unknown_tokens(context: Context, dc: Datacenter) -> tuple[str, ...]:
     kube = context.kube[dc.name]
     consul = context.consul(dc.name)
     secrets = {
-        name: _read_secret(kube, dc, names.TOKENS[name], "token") for name in names.TOKENS if name != "bootstrap"
+        name: _read_secret(kube, dc, consul_names.TOKENS[name], "token")
+        for name in consul_names.TOKENS
+        if name != "bootstrap"
     }
     return tuple(name for name, secret in secrets.items() if secret and consul.token(secret) is None)
 
 
 def get_ca_fingerprint(context: Context, dc: Datacenter) -> str:
     """Return the fingerprint of the CA that the servers trust, or an empty string."""
-    certificate = _read_secret(context.kube[dc.name], dc, names.CA, "tls.crt")
-    return inspect.inspect(certificate).fingerprint if certificate else ""
+    certificate = _read_secret(context.kube[dc.name], dc, consul_names.CA, "tls.crt")
+    return certs.inspect(certificate).fingerprint if certificate else ""
 
 
 def get_gossip_digest(context: Context, dc: Datacenter) -> str:
     """Return a digest of the gossip key, or an empty string. The evidence must not contain the key itself."""
-    key = _read_secret(context.kube[dc.name], dc, names.GOSSIP, "key").strip()
+    key = _read_secret(context.kube[dc.name], dc, consul_names.GOSSIP, "key").strip()
     return hashlib.sha256(key.encode()).hexdigest() if key else ""
 
 

@@ -32,7 +32,7 @@ from meshkit.diagnosis.trace.mesh.evidence import (
     PathEnd,
     TaggedRequest,
 )
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.envoy_admin import Proxy
 from meshkit.mesh.federation import server_volumes
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration

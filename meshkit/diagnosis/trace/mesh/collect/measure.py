@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Measurement, PathEnd
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, service_sni
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, service_sni
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.probes.control import runs

@@ -23,8 +23,8 @@ from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.mesh.collect import servers
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Ended, TaggedRequest
-from meshkit.mesh.consul import envoy
-from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.envoy_admin import Proxy
 from meshkit.mesh.federation.context import Context
 
 TIMEOUT_S = 4.0
@@ -73,20 +73,20 @@ def _read_all(
 
 
 def _read_counters(context: Context, place: EnvoyLocation) -> Counters:
-    text = _get(context.kube[place.datacenter], place, (envoy.STATS,))[0]
-    return _parse(place, lambda: envoy.parse_counters(text))
+    text = _get(context.kube[place.datacenter], place, (envoy_admin.STATS,))[0]
+    return _parse(place, lambda: envoy_admin.parse_counters(text))
 
 
 def _read_proxy(context: Context, place: EnvoyLocation, earlier: Counters, began: datetime) -> Proxy:
     kube = context.kube[place.datacenter]
-    paths = (envoy.STATS, envoy.SERVER_INFO, envoy.CERTS, envoy.CLUSTERS, envoy.CONFIG)
+    paths = (envoy_admin.STATS, envoy_admin.SERVER_INFO, envoy_admin.CERTS, envoy_admin.CLUSTERS, envoy_admin.CONFIG)
     stats, *rest = _get(kube, place, paths)
 
     def parse() -> Proxy:
-        data = envoy.AdminData(*(envoy.parse_document(text) for text in rest))
-        return envoy.parse_proxy(place.pod.name, data, earlier, envoy.parse_counters(stats))
+        data = envoy_admin.AdminData(*(envoy_admin.parse_document(text) for text in rest))
+        return envoy_admin.parse_proxy(place.pod.name, data, earlier, envoy_admin.parse_counters(stats))
 
-    flags = envoy.parse_flags(_read_log(kube, place), began)
+    flags = envoy_admin.parse_flags(_read_log(kube, place), began)
     return replace(_parse(place, parse), flags=flags, skew_s=_get_skew(context, place))
 
 
@@ -97,16 +97,18 @@ def _get_skew(context: Context, place: EnvoyLocation) -> float | None:
     """
     kube = context.kube[place.datacenter]
     try:
-        reply = kube.loopback_send(place.pod.name, place.pod.namespace, envoy.ADMIN_PORT, READY_REQUEST, TIMEOUT_S)
+        reply = kube.loopback_send(
+            place.pod.name, place.pod.namespace, envoy_admin.ADMIN_PORT, READY_REQUEST, TIMEOUT_S
+        )
     except (MeshkitError, OSError):
         return None
-    date = envoy.parse_date(reply.data)
+    date = envoy_admin.parse_date(reply.data)
     return (date - context.clock.now()).total_seconds() if date else None
 
 
 def _read_log(kube: Kube, place: EnvoyLocation) -> str:
     """Return the last lines of the Envoy's log, or an empty string if the log can't be read."""
-    for name in envoy.CONTAINERS:
+    for name in envoy_admin.CONTAINERS:
         if name in place.pod.containers:
             try:
                 return kube.logs(place.pod.name, place.pod.namespace, name, lines=LOG_LINES)
@@ -116,7 +118,7 @@ def _read_log(kube: Kube, place: EnvoyLocation) -> str:
 
 
 def _get(kube: Kube, place: EnvoyLocation, paths: tuple[str, ...]) -> list[str]:
-    return list(kube.loopback_get(place.pod.name, place.pod.namespace, envoy.ADMIN_PORT, paths))
+    return list(kube.loopback_get(place.pod.name, place.pod.namespace, envoy_admin.ADMIN_PORT, paths))
 
 
 def _parse(place: EnvoyLocation, parse: Callable[[], T]) -> T:
@@ -124,7 +126,7 @@ def _parse(place: EnvoyLocation, parse: Callable[[], T]) -> T:
     try:
         return parse()
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        text = f"port {envoy.ADMIN_PORT} of pod {place.pod.name} did not return an Envoy admin response"
+        text = f"port {envoy_admin.ADMIN_PORT} of pod {place.pod.name} did not return an Envoy admin response"
         raise MeshkitError(text, detail=type(error).__name__, scope=place.datacenter) from error
 
 

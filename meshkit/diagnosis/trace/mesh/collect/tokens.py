@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.mesh import components, measurement_keys, rights, s
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Need, Right, TokenCheck
-from meshkit.mesh.consul import acl, envoy, names
+from meshkit.mesh.consul import acl, consul_names, envoy_admin
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 
@@ -74,8 +74,10 @@ def _find_proxy_secret(context: Context, side: PathEnd, pod: Pod, *, is_connecte
 
     consul-dataplane logs in, and doesn't give the token to Envoy. Return an empty string if that token is gone.
     """
-    (text,) = context.kube[side.datacenter].loopback_get(pod.name, pod.namespace, envoy.ADMIN_PORT, (envoy.BOOTSTRAP,))
-    secret = envoy.parse_token(text)
+    (text,) = context.kube[side.datacenter].loopback_get(
+        pod.name, pod.namespace, envoy_admin.ADMIN_PORT, (envoy_admin.BOOTSTRAP,)
+    )
+    secret = envoy_admin.parse_token(text)
     if SECRET.fullmatch(secret):
         return secret
     tokens = context.consul(side.datacenter).tokens()
@@ -91,9 +93,11 @@ def _read_secret(context: Context, side: PathEnd, name: str) -> str:
     """Return a token of the servers. If the chart gives them no token for DNS, they use the anonymous token."""
     if name == "dns" and name not in get_chart(context.federation).tokens.names:
         return ANONYMOUS
-    secret = secret_text(context.kube[side.datacenter].get(Ref("Secret", names.TOKENS[name], side.namespace)), "token")
+    secret = secret_text(
+        context.kube[side.datacenter].get(Ref("Secret", consul_names.TOKENS[name], side.namespace)), "token"
+    )
     if not SECRET.fullmatch(secret.strip()):
-        raise MeshkitError(f"Secret {names.TOKENS[name]} contains no token", scope=side.datacenter)
+        raise MeshkitError(f"Secret {consul_names.TOKENS[name]} contains no token", scope=side.datacenter)
     return secret.strip()
 
 

@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.collect.clusters import find_pod
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE
 from meshkit.probes.reasons import MTU_BLACK_HOLE
 
 RESTORE_SERVICE = "restore the Service: meshkit federate"

@@ -9,7 +9,7 @@ from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
-from meshkit.mesh.consul.names import DNS_PORT, DNS_SERVICE
+from meshkit.mesh.consul.consul_names import DNS_PORT, DNS_SERVICE
 from meshkit.mesh.federation.dns import configuration
 
 RESTORE = "restore the forwarding: meshkit dns enable"

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.mesh.evidence import GATEWAYS, Entries, PathEnd
 from meshkit.diagnosis.trace.mesh.follow_ups import reasons, workloads
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.mesh.token_check import REPLICATION
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT
 
 RPC_PORT = 8300
 OVER = "repeat the trace, because the problem has ended"

@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.findings import is_at_source
-from meshkit.mesh.consul.envoy_proxy import Proxy
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
+from meshkit.mesh.consul.envoy_admin import Proxy
 from meshkit.mesh.federation.context import Context
 
 

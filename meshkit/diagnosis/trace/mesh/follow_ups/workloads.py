@@ -10,8 +10,8 @@ from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.follow_ups import logs, pods
 from meshkit.diagnosis.trace.mesh.collect.clusters import find_pod
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
-from meshkit.mesh.consul import envoy
-from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, SERVER_SELECTOR, SERVERS
 
 
 def explain_pod(subject: Subject) -> Conclusion | None:
@@ -39,7 +39,7 @@ def explain_throttling(subject: Subject) -> Conclusion | None:
 
 def quote_service(subject: Subject) -> Conclusion | None:
     """Return the service's latest error."""
-    return logs.quote_problem(subject.kube, subject.pods, skipped=envoy.CONTAINERS)
+    return logs.quote_problem(subject.kube, subject.pods, skipped=envoy_admin.CONTAINERS)
 
 
 def quote_envoy(subject: Subject) -> Conclusion | None:
@@ -95,7 +95,7 @@ def name_pod_without_sidecar(subject: Subject) -> Conclusion | None:
     if pod is None:
         return None
     name = f"pod {pod.namespace}/{pod.name}"
-    if set(pod.containers).isdisjoint(envoy.CONTAINERS):
+    if set(pod.containers).isdisjoint(envoy_admin.CONTAINERS):
         fix = f"add the annotation consul.hashicorp.com/connect-inject: 'true' to the template of {name}"
         return Conclusion(f"{name} has no container for Envoy", fix)
     unregistered = Conclusion(f"{name} has a container for Envoy", f"register the sidecar of {name} in Consul")

@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import configuration, reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.plain.policies import find_port
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 
 NEW_TOKEN = "give the Envoy a new token, and restart its pod"  # noqa: S105 - a fix, not a token
 STREAM_ERRORS = {
@@ -66,7 +66,9 @@ def explain_connections(subject: Subject) -> Conclusion | None:
         return None
     if server := _find_new_server(subject):
         return Conclusion(f"pod {server} has just become ready", "wait a minute for the Envoy's next attempt")
-    (page,) = subject.kube.loopback_get(get_name(pod), pod["metadata"]["namespace"], envoy.ADMIN_PORT, [STREAM_STATS])
+    (page,) = subject.kube.loopback_get(
+        get_name(pod), pod["metadata"]["namespace"], envoy_admin.ADMIN_PORT, [STREAM_STATS]
+    )
     counters = {name: int(value) for name, value in re.findall(r"local_agent\.(\S+): (\d{1,20})\b", page)}
     if counters.get("membership_total") == 0:
         found = network.explain_dns(subject.kube)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.mesh.consul import acl, names, server_rules
+from meshkit.mesh.consul import acl, consul_names, server_rules
 from meshkit.mesh.federation.charts.interface import ConsulChart, Gateways, Pods
 from meshkit.mesh.federation.charts.light import (
     absent_parts,
@@ -28,7 +28,7 @@ LIGHT = ConsulChart(
         reload_ca=True,
     ),
     gateways=Gateways(
-        pods_service=names.GATEWAY_PODS,
+        pods_service=consul_names.GATEWAY_PODS,
         can_drain=True,
         are_ready_late=False,
         can_move=True,

@@ -8,7 +8,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL, Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
-from meshkit.mesh.consul import images, versions
+from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation.context import Context
 
 
@@ -24,7 +24,7 @@ def complete_settings(context: Context) -> Federation:
 def _choose_consul(context: Context, datacenter: Datacenter, default: str) -> Datacenter:
     """Return the datacenter with the Consul version of its nodes, if they can't pull the light chart's image."""
     platform = get_platform(datacenter.platform)
-    if not platform or not platform.fixed_consul or images.get_user_image(datacenter.values):
+    if not platform or not platform.fixed_consul or mesh_images.get_user_image(datacenter.values):
         return datacenter
     try:
         nodes = context.kube[datacenter.name].list_metadata("Node", "", selector=CONSUL_VERSION_LABEL)
@@ -34,5 +34,5 @@ def _choose_consul(context: Context, datacenter: Datacenter, default: str) -> Da
     if version == default:
         return datacenter
     context.observe(Note(f"using Consul {version}, because the lab has no image of {default}", datacenter.name))
-    values = images.pin_version(datacenter.values, version, context.federation.image_registry)
+    values = mesh_images.pin_version(datacenter.values, version, context.federation.image_registry)
     return replace(datacenter, values=values, consul_version=version)

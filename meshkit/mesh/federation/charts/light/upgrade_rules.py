@@ -7,8 +7,8 @@ from pathlib import Path
 from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import images, upgrades
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul import mesh_images, versions
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.federation.context import Context
 
 
@@ -17,7 +17,7 @@ def resolve_target(_: Context, *, consul: str, chart: str, path: str) -> Upgrade
     if chart or path:
         raise UsageError("--chart and --chart-version need the official chart", hint="use --consul-version instead")
     if not consul:
-        raise UsageError("no new Consul version given", hint=f"add a version: --consul-version {upgrades.NEWEST}")
+        raise UsageError("no new Consul version given", hint=f"add a version: --consul-version {versions.NEWEST}")
     return UpgradeTarget(consul)
 
 
@@ -28,7 +28,7 @@ def choose_target(_federation: Federation, consul: str, _folder: Path) -> Upgrad
 
 def update_images(federation: Federation, datacenter: Datacenter, target: UpgradeTarget) -> Values:
     """Return the user's values with the target's image of Consul."""
-    return images.pin_version(datacenter.values, target.consul, federation.image_registry)
+    return mesh_images.pin_version(datacenter.values, target.consul, federation.image_registry)
 
 
 def get_installed_target(

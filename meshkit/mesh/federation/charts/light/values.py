@@ -8,8 +8,8 @@ from typing import Any
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.consul import gateway, images, metrics, placement, versions
-from meshkit.mesh.consul.values import Values, create_common_values, refer_to_token
+from meshkit.mesh.consul import common_values, gateway_service, mesh_images, pod_placement, versions
+from meshkit.mesh.consul.common_values import Values, create_common_values, refer_to_token
 
 PLACED_PARTS = ("server", "meshGateway")
 
@@ -23,12 +23,12 @@ def create_values(federation: Federation, datacenter: Datacenter, addresses: Map
         },
         "meshGateway": {
             "aclToken": refer_to_token("mesh-gateway"),
-            "wanAddress": {"followService": gateway.is_from_service(datacenter)},
+            "wanAddress": {"followService": gateway_service.is_from_service(datacenter)},
         },
         **_admit_monitoring(datacenter),
     }
     own = merge_values(own, _create_images(federation, datacenter))
-    own = merge_values(own, placement.create_values(PLACED_PARTS))
+    own = merge_values(own, pod_placement.create_values(PLACED_PARTS))
     return merge_values(merge_values(create_common_values(federation, datacenter, addresses), own), datacenter.values)
 
 
@@ -50,27 +50,27 @@ def get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
 def get_probe_consul_image(federation: Federation, datacenter: Datacenter) -> str:
     """Return the image of the datacenter's Consul version, or an empty string if it is the charts' default."""
     image = f"hashicorp/consul:{get_consul_version(federation, datacenter)}"
-    if image == images.CONSUL and not federation.image_registry:
+    if image == mesh_images.CONSUL and not federation.image_registry:
         return ""
-    return f"{federation.image_registry or images.DEFAULT}/{image}"
+    return f"{federation.image_registry or mesh_images.DEFAULT}/{image}"
 
 
 def _create_images(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the values for images from a mirror, and for versions that differ from the chart's defaults."""
     registry = federation.image_registry
     consul = get_probe_consul_image(federation, datacenter)
-    envoy = images.get_envoy_image(datacenter, get_consul_version(federation, datacenter))
+    envoy = mesh_images.get_envoy_image(datacenter, get_consul_version(federation, datacenter))
     chosen = {}
     if consul and (registry or not federation.chart_path):  # a user's copy of the chart keeps its own Consul
         chosen["image"] = consul
-    if registry or envoy != images.ENVOY:
-        chosen["imageEnvoy"] = f"{registry or images.DEFAULT}/{envoy}"
+    if registry or envoy != mesh_images.ENVOY:
+        chosen["imageEnvoy"] = f"{registry or mesh_images.DEFAULT}/{envoy}"
     return {"global": chosen}
 
 
 def _admit_monitoring(datacenter: Datacenter) -> dict[str, Any]:
     """Return the values that admit the same namespaces to the light chart's metrics as to the mesh probe's."""
     namespaces = get_value(datacenter.probe, "monitoring.namespaces")
-    if namespaces is None or not metrics.is_set(datacenter, "enabled"):
+    if namespaces is None or not common_values.has_metrics_value(datacenter, "enabled"):
         return {}
     return {"networkPolicies": {"monitoringNamespaces": namespaces}}

@@ -19,7 +19,7 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 
 API_GATEWAY_LABEL = "gateway.consul.hashicorp.com/managed"
 STATUS_LABEL = "consul.hashicorp.com/connect-inject-status"
@@ -135,7 +135,7 @@ def _is_active(pod: Manifest) -> bool:
 def find_without_new_ca(context: Context, datacenters: Sequence[Datacenter]) -> list[ApplicationPod]:
     """Return the pods that lack the new CA of an unfinished rotation."""
     trusted = context.state.ca_certificate() or ""
-    if len(inspect.inspect_all(trusted)) == 1:
+    if len(certs.inspect_all(trusted)) == 1:
         return []
     newest = "".join(trusted.partition("-----END CERTIFICATE-----")[:2])
     return [pod for pod in list_pods(context, datacenters) if not pod.trusts(newest)]

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul.images import get_global, get_version, has_version, replace_version
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.common_values import Values
+from meshkit.mesh.consul.mesh_images import get_global, get_version, has_version, replace_version
 from meshkit.mesh.consul.versions import parse
 from meshkit.mesh.federation.charts.official import chart_versions
 

@@ -10,7 +10,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_condition, has_condition, kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.consul.names import INJECTOR, INJECTOR_PORT, INJECTOR_SELECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR, INJECTOR_PORT, INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import resources
 
 PERMANENT_REASONS = frozenset({"ExternallyManagedConfigError", "MigrationFailedError"})

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from meshkit.base.errors import NotFoundError
 from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.official.resources import GROUP
 
 CRD_KIND = "CustomResourceDefinition"

@@ -12,7 +12,7 @@ from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation, host_port
 from meshkit.base.platforms.platform_catalog import list_features_with_values
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul import images, upgrades, versions
+from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation.charts.official import chart_versions, gateway_api
 from meshkit.mesh.federation.cluster_features import select_features
 from meshkit.mesh.federation.context import Context
@@ -41,9 +41,9 @@ def _complete_datacenter(context: Context, datacenter: Datacenter) -> Datacenter
 
 def _choose_newest_patch(datacenter: Datacenter) -> Datacenter:
     """Return the datacenter with the security fixes that Consul got after the default chart's release."""
-    if images.get_user_image(datacenter.values):
+    if mesh_images.get_user_image(datacenter.values):
         return datacenter
-    series = upgrades.get_series(chart_versions.consul_version(chart_versions.DEFAULT))
+    series = versions.get_series(chart_versions.consul_version(chart_versions.DEFAULT))
     return replace(datacenter, consul_version=versions.CONSUL[series].latest)
 
 

@@ -8,7 +8,7 @@ from meshkit.base.kubernetes import MANAGED, kubectl
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.config_entries import Entry
-from meshkit.mesh.consul.names import INJECTOR_SELECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import controller, resources
 from meshkit.mesh.federation.charts.official.resource_store import ResourceStore
 from meshkit.mesh.federation.compare_and_set import ConfigEntryStore

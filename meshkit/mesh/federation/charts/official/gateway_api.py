@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul import versions
-from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.official import gateway_crds
 from meshkit.mesh.federation.charts.official.custom_resources import CRD_KIND, get_helm_release
 from meshkit.mesh.federation.charts.official.gateway_crds import GATEWAYS, GROUP, TCP_ROUTES, ChartCrds

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from meshkit.base.kubernetes import get_value, merge_values
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.common_values import Values
 
 GROUP = "gateway.networking.k8s.io"
 GATEWAYS = "gateways"

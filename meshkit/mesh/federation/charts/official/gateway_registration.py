@@ -14,7 +14,7 @@ from meshkit.base.kubernetes import get_latest_start, is_ready, merge_values
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import acl
-from meshkit.mesh.consul.names import (
+from meshkit.mesh.consul.consul_names import (
     CONSUL_OBJECTS,
     ENDPOINTS_CONTROLLER,
     GATEWAY,

@@ -15,7 +15,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pod_problems
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.names import CONSUL_OBJECTS, CONTROLLER_LOCK, INJECTOR, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_OBJECTS, CONTROLLER_LOCK, INJECTOR, SERVERS
 from meshkit.mesh.federation.context import Context
 
 

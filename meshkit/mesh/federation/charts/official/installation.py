@@ -11,12 +11,12 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.charts.official import hooks
 from meshkit.mesh.federation.components import GATEWAYS, Workload
 from meshkit.mesh.federation.context import Context
 
-INJECTOR = Workload("Deployment", names.INJECTOR, title="injector", selector=names.INJECTOR_SELECTOR)
+INJECTOR = Workload("Deployment", consul_names.INJECTOR, title="injector", selector=consul_names.INJECTOR_SELECTOR)
 
 
 def start(context: Context, task: str, datacenter: Datacenter, wanted: ReleaseSpec) -> None:
@@ -35,7 +35,7 @@ def watch_pods(context: Context, datacenters: Sequence[Datacenter]) -> Context:
 
     These pods depend on each other and on Jobs, so a wait for one pod can last because another pod can't start.
     """
-    return replace(context, watched={dc.name: names.CONSUL_OBJECTS for dc in datacenters})
+    return replace(context, watched={dc.name: consul_names.CONSUL_OBJECTS for dc in datacenters})
 
 
 def finish_start(context: Context, task: str, datacenter: Datacenter, workload: Workload) -> None:
@@ -47,11 +47,13 @@ def finish_start(context: Context, task: str, datacenter: Datacenter, workload: 
 def list_clients(context: Context, datacenter: Datacenter) -> list[Workload]:
     """Return all Deployments that connect to Consul. The injector is first, because it registers the gateways."""
     clients = {workload.name: workload for workload in (INJECTOR, GATEWAYS)}
-    for found in context.kube[datacenter.name].list("Deployment", datacenter.namespace, selector=names.CONSUL_OBJECTS):
+    for found in context.kube[datacenter.name].list(
+        "Deployment", datacenter.namespace, selector=consul_names.CONSUL_OBJECTS
+    ):
         name = found["metadata"]["name"]
         spec = found["spec"]
         volumes = spec["template"]["spec"].get("volumes") or ()
-        if any((volume.get("secret") or {}).get("secretName") == names.CA for volume in volumes):
+        if any((volume.get("secret") or {}).get("secretName") == consul_names.CA for volume in volumes):
             selector = ",".join(f"{key}={value}" for key, value in spec["selector"]["matchLabels"].items())
             clients.setdefault(name, Workload("Deployment", name, title=f"{name} pod", selector=selector))
     return list(clients.values())
@@ -64,7 +66,7 @@ def _delete_stale_lease(context: Context, task: str, datacenter: Datacenter) -> 
     custom resources and register no mesh gateways.
     """
     kube = context.kube[datacenter.name]
-    ref = Ref("Lease", names.CONTROLLER_LOCK, datacenter.namespace)
+    ref = Ref("Lease", consul_names.CONTROLLER_LOCK, datacenter.namespace)
 
     def pending() -> str:
         lease = kube.get(ref) or {}

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from meshkit.mesh.consul.names import RESERVED_SERVICES
+from meshkit.mesh.consul.consul_names import RESERVED_SERVICES
 
 KEY = "aclBindingRuleSelector"
 CHART_DEFAULT = "serviceaccount.name!=default"

@@ -9,7 +9,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.names import NETWORK_TEST, PROBE
+from meshkit.mesh.consul.consul_names import NETWORK_TEST, PROBE
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.context import Context
 

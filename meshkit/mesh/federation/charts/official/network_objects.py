@@ -16,9 +16,9 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.yaml import yaml_loader
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
-from meshkit.mesh.consul import placement
-from meshkit.mesh.consul.names import CONSUL_RELEASE, INJECTOR_PORT, NETWORK_TEST
-from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul import pod_placement
+from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, INJECTOR_PORT, NETWORK_TEST
 from meshkit.mesh.federation.charts.official import chart_images
 from meshkit.mesh.federation.charts.official.network_cleanup import CLIENT, LISTENER, WEBHOOK_KIND
 from meshkit.mesh.federation.charts.official.values import SERVER_USER, create_values
@@ -149,7 +149,7 @@ def _create_job(federation: Federation, datacenter: Datacenter, name: str, secti
         imagePullSecrets=get_value(values, "global.imagePullSecrets") or [],
         priorityClassName=get_value(values, f"{section}.priorityClassName") or "",
         affinity=_get_affinity(values, section),
-        **placement.get_placement(datacenter, section).to_spec(),
+        **pod_placement.get_placement(datacenter, section).to_spec(),
     )
     namespace = datacenter.namespace
     return pod_specs.create_job(

@@ -12,7 +12,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pod_problems
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.pod_problems import PodError
-from meshkit.mesh.consul.names import INJECTOR_PORT
+from meshkit.mesh.consul.consul_names import INJECTOR_PORT
 from meshkit.mesh.federation.charts.official import network_cleanup
 from meshkit.mesh.federation.charts.official import network_objects as objects
 from meshkit.mesh.federation.charts.official import network_results as results

@@ -14,7 +14,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.protected_objects import is_managed
-from meshkit.mesh.consul.names import INJECTOR_PORT
+from meshkit.mesh.consul.consul_names import INJECTOR_PORT
 from meshkit.mesh.federation.charts.official.network_objects import WEBHOOK
 
 Outcome = Literal["reached", "blocked", "unknown"]

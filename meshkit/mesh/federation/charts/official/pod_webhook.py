@@ -14,7 +14,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest
-from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR
 
 # The kind of the object INJECTOR, and the name of its webhook for pods.
 KIND = "MutatingWebhookConfiguration"

@@ -12,8 +12,8 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_title
 from meshkit.clusters.backends.client_protocols import Kube, Permission
-from meshkit.mesh.consul.names import CONSUL_RELEASE
-from meshkit.mesh.consul.values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.federation.charts.official import (
     chart_versions,
     gateway_api,

@@ -14,7 +14,7 @@ from meshkit.base.events import Note, Progress
 from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.consul.names import (
+from meshkit.mesh.consul.consul_names import (
     CONSUL_OBJECTS,
     CONSUL_RELEASE,
     CONTROLLER_LOCK,

@@ -27,7 +27,7 @@ from meshkit.base.errors import ConflictError, DeadlineError, MeshkitError, NotF
 from meshkit.base.kubernetes import MANAGED, get_condition, kubectl
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.config_entries import OWNED, describe
-from meshkit.mesh.consul.names import INJECTOR_SELECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR_SELECTOR
 from meshkit.mesh.federation.charts.official import controller, resources
 from meshkit.mesh.federation.compare_and_set import ConfigEntryStore, StoredEntry
 from meshkit.mesh.federation.context import Context

@@ -22,7 +22,7 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul.names import CONSUL_OBJECTS, ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
+from meshkit.mesh.consul.consul_names import CONSUL_OBJECTS, ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.charts.official import application_pods, hooks, resources, server_tokens
 from meshkit.mesh.federation.charts.official.resource_store import ResourceStore

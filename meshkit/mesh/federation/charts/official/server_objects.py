@@ -6,7 +6,7 @@ import json
 
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation.manifests import create_object
 
 SERF_WAN_PORT = 8302
@@ -19,7 +19,7 @@ def create_server_service(datacenter: Datacenter) -> Manifest:
     The mesh probe needs an address that doesn't change when pods restart. A datacenter with a single server also
     advertises this address for WAN gossip.
     """
-    ports = [("https", 8501, names.HTTPS_PORT), ("grpc-tls", 8503, names.OFFICIAL_GRPC_PORT)]
+    ports = [("https", 8501, consul_names.HTTPS_PORT), ("grpc-tls", 8503, consul_names.OFFICIAL_GRPC_PORT)]
     spec = {
         "type": "ClusterIP",
         "selector": {"app": "consul", "component": "server"},
@@ -28,7 +28,7 @@ def create_server_service(datacenter: Datacenter) -> Manifest:
             {"name": "serfwan-udp", "protocol": "UDP", "port": SERF_WAN_PORT, "targetPort": SERF_WAN_PORT},
         ],
     }
-    return create_object("Service", names.SERVER_API, datacenter) | {"spec": spec}
+    return create_object("Service", consul_names.SERVER_API, datacenter) | {"spec": spec}
 
 
 def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> Manifest:
@@ -44,6 +44,6 @@ def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> 
     address = service["spec"].get("clusterIP") if service and datacenter.servers == 1 else None
     if address:
         config["advertise_addr_wan"] = address
-    return create_object("ConfigMap", names.SERVER_SETTINGS, datacenter) | {
+    return create_object("ConfigMap", consul_names.SERVER_SETTINGS, datacenter) | {
         "data": {"meshkit.json": json.dumps(config)}
     }

@@ -15,7 +15,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Helm
 from meshkit.deploy import chart_files
 from meshkit.deploy.helm_releases import compute_digest
-from meshkit.mesh.consul.names import CONSUL_CHART
+from meshkit.mesh.consul.consul_names import CONSUL_CHART
 from meshkit.mesh.federation.charts.description import read_chart
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.context import Context

@@ -20,7 +20,7 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.consul.names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation.charts.official import custom_resources, removal
 from meshkit.mesh.federation.charts.official.custom_resources import Crd
 from meshkit.mesh.federation.context import Context

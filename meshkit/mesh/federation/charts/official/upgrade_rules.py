@@ -9,9 +9,9 @@ from pathlib import Path
 from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import images, upgrades, versions
-from meshkit.mesh.consul.names import CONSUL_CHART
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul import mesh_images, versions
+from meshkit.mesh.consul.common_values import Values
+from meshkit.mesh.consul.consul_names import CONSUL_CHART
 from meshkit.mesh.federation.charts.official import chart_images, chart_versions, source
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.upgrade_commands import format_command
@@ -57,8 +57,8 @@ def choose_target(federation: Federation, consul: str, folder: Path) -> UpgradeT
 def update_images(federation: Federation, datacenter: Datacenter, target: UpgradeTarget) -> Values:
     """Return the user's values with new tags for the images that they name. The chart selects all other images."""
     values = datacenter.values
-    if images.get_user_image(values):
-        values = images.pin_version(values, target.consul, federation.image_registry)
+    if mesh_images.get_user_image(values):
+        values = mesh_images.pin_version(values, target.consul, federation.image_registry)
     return chart_images.follow_chart(values, federation.with_chart_of(datacenter).chart_version, target.chart)
 
 
@@ -93,7 +93,7 @@ def _read_consul_version(context: Context, chart: str, path: str) -> str:
         return chart_versions.consul_version(chart)
     federation = replace(context.federation, chart_version=chart, chart_path=path)
     found = source.read_consul_version(federation, context.helm(federation.primary.name))
-    return found if upgrades.is_version(found) else ""
+    return found if versions.is_version(found) else ""
 
 
 def _can_run(installs: str, consul: str) -> bool:
@@ -112,7 +112,7 @@ def _choose_chart(federation: Federation, consul: str) -> str:
 def _find_chart(context: Context, consul: str) -> UpgradeTarget:
     """Return the newest supported chart that can run a version of Consul."""
     if not consul:
-        raise UsageError("no new version given", hint=f"add a version: --consul-version {upgrades.NEWEST}")
+        raise UsageError("no new version given", hint=f"add a version: --consul-version {versions.NEWEST}")
     chart = _choose_chart(context.federation, consul)
     if not chart:
         raise UsageError(
@@ -125,7 +125,7 @@ def _find_chart(context: Context, consul: str) -> UpgradeTarget:
 def _create_errors(names: str, before: str, federation: Federation, known: Federation) -> Iterator[UsageError]:
     after = federation.chart_version
     consul = chart_versions.consul_version(after)
-    why = upgrades.explain_refusal(chart_versions.consul_version(before), consul)
+    why = versions.explain_refused_upgrade(chart_versions.consul_version(before), consul)
     if why:
         yield UsageError(
             f"can't change the chart from {before} to {after}: {why}",

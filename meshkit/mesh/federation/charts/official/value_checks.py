@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation import server_names
 from meshkit.mesh.federation.charts.official import chart_versions, keys
 
@@ -26,7 +26,7 @@ def check_values(federation: Federation, datacenter: Datacenter) -> Iterator[Mes
             hint=f"set a reachable address in mesh.yaml: datacenters.{name}.k8sAuthMethodHost",
             scope=name,
         )
-    has_image = "image" in images.get_global(datacenter.values)
+    has_image = "image" in mesh_images.get_global(datacenter.values)
     known = version in chart_versions.VERSIONS or datacenter.consul_version or has_image
     if federation.image_registry and not known:
         yield MeshkitError(

@@ -11,9 +11,9 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.programs import pod_specs
-from meshkit.mesh.consul import images, placement
-from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, SERVER_API, SERVER_SETTINGS
-from meshkit.mesh.consul.values import Values, create_common_values, refer_to_token
+from meshkit.mesh.consul import mesh_images, pod_placement
+from meshkit.mesh.consul.common_values import Values, create_common_values, refer_to_token
+from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, SERVER_API, SERVER_SETTINGS
 from meshkit.mesh.federation.charts.official import chart_images, login_selector, pod_webhook, server_objects
 
 PLACED_PARTS = ("server", "meshGateway", "connectInject", "webhookCertManager", "global.acls")
@@ -43,7 +43,7 @@ def create_values(federation: Federation, datacenter: Datacenter, addresses: Map
     own = _create_own_values(federation, datacenter)
     if platform := get_platform(datacenter.platform):
         own = merge_values(platform.values, own)
-    own = merge_values(own, placement.create_values(PLACED_PARTS))
+    own = merge_values(own, pod_placement.create_values(PLACED_PARTS))
     merged = merge_values(merge_values(create_common_values(federation, datacenter, addresses), own), datacenter.values)
     if isinstance(merged["server"], Mapping):
         # Merge these strings and lists, because the user's would replace meshkit's.
@@ -85,7 +85,7 @@ def get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
 
 def get_probe_consul_image(federation: Federation, datacenter: Datacenter) -> str:
     """Return the servers' default image, because the probe's own default may have another version."""
-    return f"{federation.image_registry or images.DEFAULT}/{chart_images.get_server_image(federation, datacenter)}"
+    return f"{federation.image_registry or mesh_images.DEFAULT}/{chart_images.get_server_image(federation, datacenter)}"
 
 
 def _create_own_values(federation: Federation, datacenter: Datacenter) -> Values:

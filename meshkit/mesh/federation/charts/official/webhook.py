@@ -13,7 +13,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR
 from meshkit.mesh.federation import components, markers
 from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.context import Context

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fakes.shop import Shop
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.mesh.collect import clusters
-from meshkit.mesh.consul.envoy import has_envoy
+from meshkit.mesh.consul.envoy_admin import has_envoy
 
 
 def test_parse_pod_returns_scheduling_error() -> None:

@@ -30,8 +30,8 @@ from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.collect.measure import CLUSTER_NAME
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, TAGGED_REQUEST, Evidence
-from meshkit.mesh.consul import names
-from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.consul import consul_names
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 
 
 class Silent:
@@ -348,7 +348,7 @@ def test_evidence_contains_no_gossip_key(shop: Shop) -> None:
 
 def test_trace_finds_different_gossip_key(shop: Shop) -> None:
     cluster = shop.cluster("aks")
-    secret = cluster.get(Ref("Secret", names.GOSSIP, "consul"))
+    secret = cluster.get(Ref("Secret", consul_names.GOSSIP, "consul"))
     assert secret
     cluster.put(secret | {"data": {"key": "b3RoZXI="}})
 
@@ -383,7 +383,7 @@ def test_trace_reads_dns_configuration(shop: Shop, place: str, text: str, forwar
 
 def test_trace_finds_wrong_selector(shop: Shop) -> None:
     cluster = shop.cluster("aks")
-    service = cluster.get(Ref("Service", names.GATEWAY_SERVICE, "consul"))
+    service = cluster.get(Ref("Service", consul_names.GATEWAY_SERVICE, "consul"))
     assert service
     service["spec"]["selector"] = {"app": "gateway"}
     cluster.put(service)

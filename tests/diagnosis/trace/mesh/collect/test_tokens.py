@@ -7,7 +7,7 @@ import pytest
 from fakes import envoy as pages
 from fakes.shop import Shop
 from meshkit.diagnosis.trace.mesh.token_check import Right, TokenCheck
-from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul import envoy_admin
 
 SECRET = "canary-secret"
 IDENTITY = {"ServiceName": "frontend"}
@@ -16,7 +16,7 @@ LOGIN = {"AuthMethod": "kubernetes", "Description": 'token created via login: {"
 
 def give_token(shop: Shop, secret: str) -> None:
     """Put a token into the bootstrap configuration of the source's Envoy."""
-    shop.cluster("eks").loopback.admin["frontend"][envoy.BOOTSTRAP] = pages.bootstrap(secret)
+    shop.cluster("eks").loopback.admin["frontend"][envoy_admin.BOOTSTRAP] = pages.bootstrap(secret)
 
 
 def check_source(shop: Shop) -> TokenCheck:

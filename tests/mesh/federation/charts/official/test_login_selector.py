@@ -10,7 +10,7 @@ import pytest
 
 from fakes.federation import described, officially
 from meshkit.base.model.exposure import Place
-from meshkit.mesh.consul import names
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.consul.config_entries import GATEWAY_NAME
 from meshkit.mesh.federation.charts.official.login_selector import KEY, RESERVED_NAMES
 from meshkit.mesh.federation.datacenter_values import consul_values
@@ -42,5 +42,5 @@ def test_selector_of_user_still_excludes_reserved_names(injector: dict[str, Any]
 
 def test_reserved_names_cover_identities_of_meshkit() -> None:
     pattern = re.compile(RESERVED_NAMES.split('"')[1])
-    reserved = [get_identity(Place("aks", "shop")), names.probe_service("aks"), GATEWAY_NAME]
+    reserved = [get_identity(Place("aks", "shop")), consul_names.probe_service("aks"), GATEWAY_NAME]
     assert [name for name in (*reserved, "web", "mesh-gateway-ui", "my-meshkit") if pattern.search(name)] == reserved

@@ -20,7 +20,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
+from meshkit.mesh.consul.consul_names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.mesh.federation import lock, runner
 from meshkit.mesh.federation.backup.archive import Backup
 from meshkit.mesh.federation.backup.create import create_backup

@@ -13,7 +13,7 @@ import yaml
 
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import images
+from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation.charts.official import keys
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values, schedule_values
 from meshkit.mesh.federation.mesh_yaml.build import from_arguments
@@ -72,7 +72,7 @@ def _images(values: Any) -> dict[str, str]:
 def test_images_match_charts() -> None:
     light = yaml.safe_load((CHARTS / "consul" / "values.yaml").read_text())["global"]
     probe = yaml.safe_load((CHARTS / "mesh-probe" / "values.yaml").read_text())
-    named = [f"docker.io/{name}" for name in (images.CONSUL, images.ENVOY, images.PYTHON)]
+    named = [f"docker.io/{name}" for name in (mesh_images.CONSUL, mesh_images.ENVOY, mesh_images.PYTHON)]
     assert [light["image"], light["imageEnvoy"]] == named[:2]
     assert [probe["imageConsul"], probe["image"], probe["imagePython"]] == named
 

@@ -14,14 +14,14 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value, secret_text
 from meshkit.base.model.changes import ComparedFact
 from meshkit.clusters.backends.client_protocols import Helm, InstalledChart, Kube, Manifest, Ref
-from meshkit.mesh.consul import images
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul import mesh_images
+from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import markers
 from meshkit.mesh.federation.charts.official.adopt import server_settings
 from meshkit.mesh.federation.charts.official.custom_resources import RELEASE_NAME_ANNOTATION
 from meshkit.mesh.federation.markers import Marker
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.material import GossipKey, PrivateKey, Secret, Token
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Secret, Token
 
 DEFAULT_DATACENTER = "dc1"
 T = TypeVar("T", GossipKey, Token)
@@ -46,7 +46,7 @@ class ClusterSecrets:
     def fingerprint(self) -> str:
         """Return the fingerprint of the CA certificate, or an empty string."""
         try:
-            return inspect.inspect(self.ca).fingerprint if self.ca else ""
+            return certs.inspect(self.ca).fingerprint if self.ca else ""
         except MeshkitError:
             return ""
 
@@ -130,7 +130,7 @@ def _read_installation(kube: Kube, helm: Helm, servers: Manifest) -> Installatio
     prefix = str(meta["name"]).removesuffix("-server")
     given = helm.values(release, namespace) if chart else {}
     values = server_settings.render_extra_config(kube, namespace, prefix, given)
-    version = images.get_server_version(servers["spec"]["template"]["spec"]["containers"])
+    version = mesh_images.get_server_version(servers["spec"]["template"]["spec"]["containers"])
     secrets = _read_secrets(kube, namespace, prefix, values)
     return Installation(
         context=kube.context,
@@ -143,7 +143,7 @@ def _read_installation(kube: Kube, helm: Helm, servers: Manifest) -> Installatio
         secrets=secrets,
         chart=chart,
         marker=markers.read_marker(kube, namespace),
-        has_expired_ca=bool(secrets.fingerprint) and inspect.inspect(secrets.ca).not_after <= kube.clock(),
+        has_expired_ca=bool(secrets.fingerprint) and certs.inspect(secrets.ca).not_after <= kube.clock(),
         volumes=server_settings.read_volumes(kube, namespace, values),
     )
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from meshkit.base.kubernetes import get_value, merge_values, secret_text
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.common_values import Values
 
 PRIMARY_KEYS = ("primary_datacenter", "acl_datacenter")
 """The setting that names the primary, and its deprecated name."""

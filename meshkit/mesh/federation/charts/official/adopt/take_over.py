@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.federation import OFFICIAL_CHART, Datacenter, Federation
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.federation.charts.official.adopt import gateway_restrictions, validation
 from meshkit.mesh.federation.charts.official.adopt.installation import Installation
 from meshkit.mesh.federation.charts.official.adopt.user_values import select_user_values
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.pki import inspect
-from meshkit.mesh.pki.material import Token
+from meshkit.mesh.pki import certs
+from meshkit.mesh.pki.secret_types import Token
 
 PRIMARY_VALUES = ("global.federation.createFederationSecret", "global.acls.createReplicationToken")
 """Helm values that only a primary needs."""
@@ -108,7 +108,7 @@ def check_state_directory(state: State, found: Sequence[Installation]) -> None:
     certificate = state.ca_certificate()
     if certificate is None and (identity is None or has_same_clusters(identity.federation, found)):
         return  # an interrupted run may have saved the federation, but not its CA yet
-    ours = inspect.inspect(certificate).fingerprint if certificate else ""
+    ours = certs.inspect(certificate).fingerprint if certificate else ""
     if ours != found[0].secrets.fingerprint:
         why = "with another CA" if certificate else "of other clusters"
         raise MeshkitError(

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from meshkit.base.kubernetes import get_value, merge_values
-from meshkit.mesh.consul.values import Values
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.federation.charts.official import keys
 from meshkit.mesh.federation.charts.official.adopt import server_settings
 

@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value, kubectl
-from meshkit.mesh.consul import upgrades
-from meshkit.mesh.consul.names import CONSUL_RELEASE, DOMAIN
+from meshkit.mesh.consul import versions
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, DOMAIN
 from meshkit.mesh.federation.charts.official import chart_versions, keys
 from meshkit.mesh.federation.charts.official.adopt import server_settings
 from meshkit.mesh.federation.charts.official.adopt.installation import Installation, create_digest
 from meshkit.mesh.federation.charts.official.adopt.user_values import select_user_values
-from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 _UNSUPPORTED = {
@@ -198,7 +198,7 @@ def _check_ca(found: Sequence[Installation]) -> Iterator[MeshkitError]:
             "because an existing installation can't change its CA",
             scope=clusters,
         )
-    elif fingerprints and not all(inspect.is_self_signed(one.secrets.ca) for one in found if one.secrets.fingerprint):
+    elif fingerprints and not all(certs.is_self_signed(one.secrets.ca) for one in found if one.secrets.fingerprint):
         yield MeshkitError(
             "the CA is an intermediate, but meshkit supports only self-signed CAs",
             hint="reinstall Consul with a self-signed CA in global.tls.caCert",
@@ -238,7 +238,7 @@ def _check_versions(found: Sequence[Installation]) -> Iterator[MeshkitError]:
     for one in found[1:]:
         if not first or not one.version:
             continue
-        why = upgrades.explain_refusal(*sorted((first, one.version), key=_get_series_index))
+        why = versions.explain_refused_upgrade(*sorted((first, one.version), key=_get_series_index))
         if why:
             yield MeshkitError(
                 f"Consul {first} and {one.version} can't be in the same federation: {why}",
@@ -278,5 +278,5 @@ def _join_contexts(found: Sequence[Installation]) -> str:
 
 
 def _get_series_index(version: str) -> int:
-    series = upgrades.get_series(version)
-    return upgrades.SERIES.index(series) if series in upgrades.SERIES else -1
+    series = versions.get_series(version)
+    return versions.SERIES.index(series) if series in versions.SERIES else -1

@@ -16,7 +16,7 @@ from meshkit.clusters.backends.client_protocols import InstalledChart
 from meshkit.mesh.federation.charts.official.adopt import installation, validation
 from meshkit.mesh.federation.charts.official.adopt.installation import ClusterSecrets, Installation
 from meshkit.mesh.federation.markers import Marker
-from meshkit.mesh.pki.material import GossipKey, PrivateKey
+from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey
 
 MADE, OTHER = Made(), Made()
 SECRETS = ClusterSecrets(

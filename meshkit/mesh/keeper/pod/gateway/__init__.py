@@ -1,1 +1,0 @@
-"""Follow the changing addresses of mesh gateways."""
