@@ -11,7 +11,7 @@ from browser import DEADLINE_S, Browser, browser
 from contrast import CONTRAST, MIN_CONTRAST
 
 from meshkit.lab.waiting import wait_until
-from meshkit.probes.evaluation.layers import MESH
+from meshkit.probes.evaluation.connection_layers import MESH
 from meshkit.report.html.latency_charts import format_milliseconds
 from meshkit.report.html.probe_page import describe_summary
 from report.html.pages import DIAGNOSES, HOSTILE, REPORTS, create_pages

@@ -49,10 +49,10 @@ _MODULES = {
     "services.expose.flows": "TrafficReport",
     "services.expose.requests.listing": "RequestReport",
     "base.model.federation_state": "Candidate FederationState",
-    "probes.bandwidth.results": "BandwidthReport",
-    "probes.blackbox.conversion": "ProbeImport",
+    "probes.bandwidth.bandwidth_report": "BandwidthReport",
+    "probes.blackbox.blackbox_import": "ProbeImport",
     "probes.nodes.node_report": "NodeReport",
-    "probes.outages.outage": "Outage",
+    "probes.outages.outage_records": "Outage",
     "probes.probe_report": "ProbeReport",
     "diagnosis.connectivity.results": "ConnectivityReport",
     "diagnosis.trace.engine.result": "Diagnosis",
@@ -70,10 +70,10 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.connectivity.results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention
-    from meshkit.probes.bandwidth.results import BandwidthReport
-    from meshkit.probes.blackbox.conversion import ProbeImport
+    from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
+    from meshkit.probes.blackbox.blackbox_import import ProbeImport
     from meshkit.probes.nodes.node_report import NodeReport
-    from meshkit.probes.outages.outage import Outage
+    from meshkit.probes.outages.outage_records import Outage
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.flows import TrafficReport
     from meshkit.services.expose.requests.listing import RequestReport

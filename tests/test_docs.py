@@ -16,14 +16,14 @@ import transcripts
 import typer
 
 from fakes.federation import FakeFederation
-from meshkit.api.exposure_probes import entries
+from meshkit.api import exposure_probes
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
 from meshkit.mesh.federation.config_entries.service_intentions import validate_service_name
 from meshkit.mesh.federation.mesh_yaml import build
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 from meshkit.services.expose import prices
 
 ROOT = Path(__file__).parent.parent
@@ -194,8 +194,8 @@ def test_probes_yaml_is_valid(text: str, tmp_path: Path, world: FakeFederation) 
     file.write_text(text)
     ports = (ExposedPort("http", 80, "http"),)
     web = Exposure("web", "shop", "web", (Source("eks"),), (Place("aks", "shop"),), ports, allowed=("consul",))
-    expand = partial(entries.expand, lambda: replace(world.context().federation, exposures=(web,)))
-    assert len(probes.load(str(file), ["aks", "eks"], expand=expand).entries) > 1
+    expand = partial(exposure_probes.expand_entry, lambda: replace(world.context().federation, exposures=(web,)))
+    assert len(probes_file.load(str(file), ["aks", "eks"], expand=expand).entries) > 1
 
 
 def test_page_of_tests_lists_every_platform() -> None:

@@ -22,7 +22,7 @@ from meshkit.base.config import units
 from meshkit.base.config.schema_base import SchemaModel
 from meshkit.base.errors import PAGES as ERRORS
 from meshkit.cli.app import app
-from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.engine.cause import PAGE_NAMES, Cause, fill_placeholders
 from meshkit.diagnosis.trace.engine.families import FAMILIES

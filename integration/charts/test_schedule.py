@@ -11,7 +11,7 @@ from charts.rendering import find, get_error, helm, meshkit_values, render, sche
 from meshkit.base.files import formats
 from meshkit.probes import packed_schedule, probe
 from meshkit.probes.control.schedule_release import wrap_values
-from meshkit.probes.pod import config
+from meshkit.probes.pod import agent_config
 
 CHART = "mesh-probe-schedule"
 
@@ -64,10 +64,10 @@ def test_job_accepts_its_configuration(tmp_path: Path) -> None:
     job = find(manifests, "CronJob", "mesh-probe-nightly")["spec"]["jobTemplate"]
     (container,) = job["spec"]["template"]["spec"]["containers"]
 
-    given = config.load_config(path, config.JobConfig, access=container["args"][1])
+    given = agent_config.load_config(path, agent_config.JobConfig, access=container["args"][1])
 
     assert (given.count, len(given.probes)) == (20, 1)
-    assert given.identity == config.CertificateSource(
+    assert given.identity == agent_config.CertificateSource(
         "https://consul-server-api:8501",
         "server.aks.consul",
         "/consul/tls/ca/ca.crt",
@@ -83,7 +83,7 @@ def test_agent_accepts_its_configuration(tmp_path: Path) -> None:
         find(render("mesh-probe", meshkit_values("mesh-probe")), "ConfigMap", "mesh-probe")["data"]["agent.json"]
     )
 
-    given = config.load_config(path, config.Config)
+    given = agent_config.load_config(path, agent_config.Config)
 
     assert (given.source, given.federation, given.listen) == ("aks", "mesh", 9100)
     assert given.peers == {"eks": "http://127.0.0.1:9102/recent"}

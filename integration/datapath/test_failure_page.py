@@ -7,8 +7,8 @@ from datapath.mesh import NAMESPACE, Mesh, wait_for
 from datapath.web_pods import get, run_pods
 from ports import reserve_port
 
-from meshkit.probes.outages.records import AVOIDED_PODS
-from meshkit.probes.pod.outages.proxy_reader import ProxyReader
+from meshkit.probes.outages.outage_records import AVOIDED_PODS
+from meshkit.probes.pod.outages.failing_requests import ProxyReader
 from meshkit.services.expose.pod.health_pages import FAILURES_PAGE
 from meshkit.services.expose.pod.proxy_names import NO_PODS
 

@@ -9,7 +9,7 @@ from federation.mesh import REQUEST, Mesh, wait_for
 from lab_clusters import FIRST, SECOND, pod, service, web
 
 from macos import simulation
-from meshkit.probes.control.local_limits import ACCURACY
+from meshkit.probes.control.run_warnings import ACCURACY
 
 pytestmark = pytest.mark.lab
 

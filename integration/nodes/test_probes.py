@@ -21,8 +21,8 @@ from meshkit import Fleet, UsageError
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import COLLECTOR_SELECTOR
+from meshkit.probes.pod.agent_responder import PORT
 from meshkit.probes.pod.node_protocol import CONTROL_PORT, METRICS_PORT
-from meshkit.probes.pod.responder import PORT
 
 NAMESPACE = "node-probes"
 TIMEOUT_S = 300

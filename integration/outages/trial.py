@@ -15,8 +15,8 @@ from outages.world import World
 
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.outages import texts
+from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.outages import outage_texts
 
 NAMES = (f"{PREFIX}{WORKER}-outage-a", f"{PREFIX}{WORKER}-outage-b")
 PAUSE_S = 45
@@ -152,4 +152,4 @@ def _stay_quiet(world, seconds):
 
 
 def _describe(outage):
-    return texts.describe(outage, time.time(), has_mesh=True)
+    return outage_texts.describe(outage, time.time(), has_mesh=True)

@@ -18,7 +18,7 @@ from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
 from meshkit.base.events import ignore
 from meshkit.base.model.problems import Problem
 from meshkit.base.process import invocation
-from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.engine.cause import Cause
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES

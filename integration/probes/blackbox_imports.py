@@ -11,7 +11,7 @@ from ports import reserve_port
 
 from meshkit import Fleet
 from meshkit.probes.engine import Engine
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 
@@ -28,7 +28,7 @@ def import_pairs(pairs, folder, timeout="20s"):
     (folder / "prometheus.yml").write_text(yaml.safe_dump({"scrape_configs": [job | {"relabel_configs": rules}]}))
     result = Fleet().import_probes(folder / "blackbox.yml", folder / "prometheus.yml", secrets=folder / "secrets")
     (folder / "probes.yaml").write_text(result.text)
-    return result, probes.load(folder / "probes.yaml", ["aks"]).entries
+    return result, probes_file.load(folder / "probes.yaml", ["aks"]).entries
 
 
 def ask_blackbox(pairs, folder):

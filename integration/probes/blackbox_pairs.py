@@ -13,7 +13,7 @@ import dns.flags
 import dns.message
 import dns.rrset
 
-from meshkit.probes.blackbox import http_modules, other_modules
+from meshkit.probes.blackbox import blackbox_modules
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.mechanisms.test_udp import server
@@ -264,7 +264,7 @@ class Pairs:
             "refuses_recursion": rng.random() < 0.1,
         }
         port = self.dns_ports[options.get("transport_protocol", "udp")]
-        excuses = {other_modules.SPACE_MATCHES} if "IN A" in str(options) else set()
+        excuses = {blackbox_modules.SPACE_MATCHES} if "IN A" in str(options) else set()
         return Pair({"prober": "dns", "dns": options}, f"127.0.0.1:{port}", behavior, excuses)
 
     def _resolve(self, data):
@@ -305,11 +305,11 @@ def _list_excuses(options, chain):
     has_compression = options.get("compression", "identity") != "identity"
     follows = options.get("follow_redirects", not options.get("no_follow_redirects"))
     causes = {
-        http_modules.LOGIN_STAYS: len({each.site for each in chain}) > 1,
-        http_modules.LOOP_FAILS: len(chain) > 11,
-        http_modules.REDIRECT_IS_NOT_FOLLOWED: len(chain) > 1 and not follows,
-        http_modules.BODY_IS_DECODED: last.coding and not has_compression,
-        http_modules.ENCODING_IS_NEEDED: not last.names_coding or last.coding != options.get("compression"),
-        http_modules.VERSION_IS_CHOSEN: last.version == "1.0",
+        blackbox_modules.LOGIN_STAYS: len({each.site for each in chain}) > 1,
+        blackbox_modules.LOOP_FAILS: len(chain) > 11,
+        blackbox_modules.REDIRECT_IS_NOT_FOLLOWED: len(chain) > 1 and not follows,
+        blackbox_modules.BODY_IS_DECODED: last.coding and not has_compression,
+        blackbox_modules.ENCODING_IS_NEEDED: not last.names_coding or last.coding != options.get("compression"),
+        blackbox_modules.VERSION_IS_CHOSEN: last.version == "1.0",
     }
     return {text for text, applies in causes.items() if applies}

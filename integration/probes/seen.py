@@ -11,7 +11,7 @@ from typing import Any
 
 from federation.mesh import Mesh, wait_for
 
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 
 Series = tuple[str, str, str]
 """The key of a series: source, destination and probe."""

@@ -13,8 +13,8 @@ from fakes.local_pods import LocalPods
 from meshkit.base.events import ignore
 from meshkit.lab.command import run
 from meshkit.probes.bandwidth import transfers
-from meshkit.probes.bandwidth.proxies import Container
-from meshkit.probes.bandwidth.settings import Settings
+from meshkit.probes.bandwidth.bandwidth_settings import Settings
+from meshkit.probes.bandwidth.transfers import Container
 
 pytestmark = [pytest.mark.long, pytest.mark.measures_time]
 

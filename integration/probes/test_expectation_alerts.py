@@ -18,7 +18,7 @@ from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe, ProbeTarget
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.mechanisms.test_dns import answers, server

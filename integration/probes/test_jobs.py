@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from federation.mesh import NAMESPACE, Mesh, wait_for
 
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 
 pytestmark = pytest.mark.lab
 

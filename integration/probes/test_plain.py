@@ -20,8 +20,8 @@ from meshkit import Fleet
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
-from meshkit.probes.plain.temporary_agents import DEADLINE_S
-from meshkit.probes.pod import responder
+from meshkit.probes.plain.plain_agents import DEADLINE_S
+from meshkit.probes.pod import agent_responder
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
@@ -157,8 +157,8 @@ def test_schedule_has_metrics_a_page_and_lasting_results(place: Place, tmp_path:
         f'probe_success{{src_cluster="{first}",dst_cluster="{second}",service="mesh-probe-{second}",probe="network"}} 1'
     )
     wait(lambda: series in place.ask_agent(AGENT_PORT, "/metrics")[1], "a successful probe")
-    assert place.ask_agent(responder.PORT, "/results")[0] == 404
-    status, public = place.ask_agent(responder.PORT, "/recent")
+    assert place.ask_agent(agent_responder.PORT, "/results")[0] == 404
+    status, public = place.ask_agent(agent_responder.PORT, "/recent")
     assert (status, second in public) == (200, False)
 
     check_page_during_outage(team, tmp_path)

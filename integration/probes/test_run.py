@@ -13,7 +13,7 @@ from federation.mesh import NAMESPACE, Mesh, wait_for
 from lab_clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND
 from probes.seen import Seen, probe
 
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 

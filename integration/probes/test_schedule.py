@@ -19,7 +19,7 @@ from lab_clusters import CUTS_LINKS, FIRST, SECOND
 from probes.seen import Seen, Series, probe, results, wait_for_probes
 
 from meshkit.lab import command
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

@@ -27,7 +27,7 @@ from meshkit.probes.mechanisms.redis import RedisTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import REFUSAL

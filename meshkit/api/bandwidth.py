@@ -17,16 +17,15 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import find_datacenter
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import bandwidth_paths
-from meshkit.probes.bandwidth import expectations, transfers
-from meshkit.probes.bandwidth.pod import wire
-from meshkit.probes.bandwidth.proxies import Container
-from meshkit.probes.bandwidth.results import BandwidthReport, Direction
-from meshkit.probes.bandwidth.settings import Settings
-from meshkit.probes.bandwidth.transfers import Path
+from meshkit.probes.bandwidth import bandwidth_settings, transfers
+from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport, Direction
+from meshkit.probes.bandwidth.bandwidth_settings import Settings
+from meshkit.probes.bandwidth.pod import transfer_sockets
+from meshkit.probes.bandwidth.transfers import Container, Path
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
-from meshkit.probes.plain import agents, routes
-from meshkit.probes.plain.settings import RUN_NAMESPACE, AgentSettings
-from meshkit.probes.plain.temporary_agents import TemporaryAgents
+from meshkit.probes.plain import plain_agents, plain_routes
+from meshkit.probes.plain.plain_agents import TemporaryAgents
+from meshkit.probes.plain.plain_settings import RUN_NAMESPACE, AgentSettings
 from meshkit.report.bandwidth_output import describe_plan
 from meshkit.services.expose import prices
 
@@ -71,12 +70,14 @@ def measure_plain(caller: Caller, choice: ClusterChoice, given: AgentSettings, r
         return plan
     with TemporaryAgents(session, given.image, net_raw=False) as temporary:
         began = time.monotonic()
-        caller.observe(Started(agents.TASK))
+        caller.observe(Started(plain_agents.TASK))
         started = session.each(temporary.start, map(session.get_cluster, names.values()))
         text = f"2 temporary pods in namespace {found.clusters[0].namespace}"
-        caller.observe(Finished(agents.TASK, time.monotonic() - began, text=text))
-        chosen = plain_probes.choose_routes(caller, session, started, pairs, replace(given, extra_ports=(wire.PORT,)))
-        routes.require_pods(chosen)
+        caller.observe(Finished(plain_agents.TASK, time.monotonic() - began, text=text))
+        chosen = plain_probes.choose_routes(
+            caller, session, started, pairs, replace(given, extra_ports=(transfer_sockets.PORT,))
+        )
+        plain_routes.require_pods(chosen)
         ends = {name: _locate(session, name, agent.pod) for name, agent in started.items()}
         paths = [
             Path(
@@ -89,7 +90,7 @@ def measure_plain(caller: Caller, choice: ClusterChoice, given: AgentSettings, r
             )
             for a, b in pairs
         ]
-        notes = routes.describe(session, chosen)
+        notes = plain_routes.describe_routes(session, chosen)
         report = _measure(caller, plan, paths, run.settings)
     return replace(report, notes=(*notes, *report.notes))
 
@@ -155,6 +156,8 @@ def _measure(caller: Caller, plan: BandwidthReport, paths: Sequence[Path], setti
         plan,
         directions=tuple(directions),
         measurements=measurements,
-        verdicts=expectations.evaluate(settings.conditions, measurements, most=max(settings.connections)),
+        verdicts=bandwidth_settings.evaluate_conditions(
+            settings.conditions, measurements, most=max(settings.connections)
+        ),
         notes=tuple(dict.fromkeys(note for outcome in outcomes for note in outcome.notes)),
     )

@@ -13,8 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
 
-from meshkit.api import exposing, probe_runs
-from meshkit.api.exposure_probes import single_runs
+from meshkit.api import exposing, exposure_probes, probe_runs
 from meshkit.api.traces import federated
 from meshkit.api.traces.options import parse_options
 from meshkit.base.errors import MeshkitError
@@ -32,12 +31,11 @@ from meshkit.diagnosis.trace.exposed.collect import ports
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control.runs import ProbePlan
-from meshkit.probes.plain.prepared_run import PreparedRun
-from meshkit.probes.specs.request import ProbeRequest, parse_pace
+from meshkit.probes.control.agent_runs import PreparedRun, ProbePlan
+from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 from meshkit.report import trace_output
 from meshkit.report.formatting import count, format_duration
-from meshkit.report.probes import json_report
+from meshkit.report.probes import probe_formats
 from meshkit.services.expose import (
     exposures,
     isolation_outcomes,
@@ -170,7 +168,7 @@ def _probe(direction: Direction) -> Outcome:
     context = direction.context
     source = direction.caller.datacenter
     pace = parse_pace("http", count=PROBES, interval="200ms", timeout="5s")
-    spec = single_runs.find_spec(context, ProbeRequest((str(direction.caller),), (direction.target,)), pace, ())
+    spec = exposure_probes.find_spec(context, ProbeRequest((str(direction.caller),), (direction.target,)), pace, ())
     if spec is None:
         return Outcome("skip", "found no exposure to probe")
     probe = spec.create_probe(spec.get_series(source), spec.create_target())
@@ -178,7 +176,7 @@ def _probe(direction: Direction) -> Outcome:
     there = context.limit_to(replace(context.get_cluster(source), namespace=NAMESPACE))
     prepared = PreparedRun(there, plan, missing={}, federation=context.federation.name)
     report = probe_runs.run_with_progress(context.observe, plan, pace, prepared.run)
-    evidence = json_report.as_json(report)
+    evidence = probe_formats.as_json(report)
     summary = report.summaries.get(probe.series)
     if summary and summary.failed:
         text = f"{summary.failed} of {summary.sent} probes failed: {summary.main_reason}"

@@ -14,7 +14,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
 from meshkit.base.model.federation_state import ListedProblem
 from meshkit.clusters.concurrent_calls import call_together
-from meshkit.diagnosis.health.evaluator import evaluate_exposures
+from meshkit.diagnosis.health.health_evaluator import evaluate_exposures
 from meshkit.diagnosis.trace.exposed import summary
 from meshkit.diagnosis.trace.exposed.collect.survey import read_paths
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence

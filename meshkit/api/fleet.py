@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.diagnosis.trace.plain.arguments import Via
     from meshkit.mesh.federation.caller import Caller
-    from meshkit.probes.bandwidth.results import BandwidthReport
-    from meshkit.probes.blackbox.conversion import ProbeImport
+    from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
+    from meshkit.probes.blackbox.blackbox_import import ProbeImport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.probes.specs.request import ProbeRequest
+    from meshkit.probes.specs.probe_request import ProbeRequest
 
 
 class Settings(TypedDict, total=False):
@@ -290,8 +290,8 @@ class Fleet:
         Load balancers need ``via``, because programs confirm everything by default.
         """
         from meshkit.api import plain_probes
-        from meshkit.probes.plain.settings import AgentSettings
-        from meshkit.probes.specs.request import parse_pace
+        from meshkit.probes.plain.plain_settings import AgentSettings
+        from meshkit.probes.specs.probe_request import parse_pace
 
         wanted = _create_request(source, destination, mechanism, target)
         if wanted.is_local and not (contexts or tags):
@@ -355,8 +355,8 @@ class Fleet:
         Load balancers need ``via``, because programs confirm everything by default.
         """
         from meshkit.api import node_probes
-        from meshkit.probes.plain.settings import AgentSettings
-        from meshkit.probes.specs.request import parse_pace
+        from meshkit.probes.plain.plain_settings import AgentSettings
+        from meshkit.probes.specs.probe_request import parse_pace
 
         wanted = _create_request(source, destination, mechanism, target)
         run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
@@ -386,8 +386,8 @@ class Fleet:
         """
         from meshkit.api import bandwidth
         from meshkit.api.plain_clusters import ClusterChoice
-        from meshkit.probes.bandwidth.settings import parse_settings
-        from meshkit.probes.plain.settings import AgentSettings
+        from meshkit.probes.bandwidth.bandwidth_settings import parse_settings
+        from meshkit.probes.plain.plain_settings import AgentSettings
 
         settings = parse_settings(source, destination, expect=as_texts(expect), **load)
         run = bandwidth.BandwidthRun(settings, as_pairs(prices), os.fspath(price_file), dry_run=dry_run)
@@ -475,7 +475,7 @@ def _create_request(
     mechanism: str,
     target: Mapping[str, object] | Sequence[str],
 ) -> ProbeRequest:
-    from meshkit.probes.specs.request import ProbeRequest
+    from meshkit.probes.specs.probe_request import ProbeRequest
 
     return ProbeRequest(
         sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)

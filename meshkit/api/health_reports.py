@@ -20,8 +20,8 @@ from meshkit.base.model.federation_state import FederationState, ProgramState
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all, call_together
 from meshkit.clusters.wrappers import shared_reads
-from meshkit.diagnosis.health import reader
-from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.health import health_reader
+from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.trace import issues
 from meshkit.mesh.consul import versions
 from meshkit.mesh.federation.context import Context
@@ -36,7 +36,7 @@ def read_status(context: Context) -> FederationState:
     """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
     with shared_reads.shared(context.clock):
         observation, programs = call_together(
-            partial(reader.read_federation, context), partial(read_program_versions, context, context.clusters)
+            partial(health_reader.read_federation, context), partial(read_program_versions, context, context.clusters)
         )
     observation.require_permissions()
     state = evaluate(observation)
@@ -51,7 +51,7 @@ def read_status(context: Context) -> FederationState:
 
 def check(context: Context) -> CheckReport:
     """Run all checks."""
-    observation = reader.read_and_test(context)
+    observation = health_reader.read_and_test(context)
     observation.require_permissions()
     state = evaluate(observation)
     found = issues.merge_issues((), (), [issues.Checked(result, frozenset()) for result in state.checks])

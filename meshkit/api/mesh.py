@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from meshkit.mesh.federation.caller import Caller
     from meshkit.mesh.federation.context import Context
     from meshkit.mesh.federation.desired.lookup import FederationChoice
-    from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.flows import TrafficReport
@@ -260,7 +260,7 @@ class Mesh:
     ) -> ProbeReport:
         """Probe the layers between datacenters (default: all), a service or an address, like ``meshkit probe run``."""
         from meshkit.api import probe_runs
-        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
         sources = as_texts(source)
         destinations = as_texts(destination)
@@ -289,7 +289,7 @@ class Mesh:
     ) -> ProbeReport:
         """Probe all layers between datacenters (default: all), and check that the mesh enforces the intentions."""
         from meshkit.api import probe_runs
-        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
         wanted = ProbeRequest(as_texts(source), as_texts(destination))
         pace = parse_pace(**timing)
@@ -312,7 +312,7 @@ class Mesh:
     ) -> BandwidthReport:
         """Measure the throughput through the mesh, like ``meshkit probe bandwidth``. Clouds charge for the bytes."""
         from meshkit.api import bandwidth
-        from meshkit.probes.bandwidth.settings import parse_settings
+        from meshkit.probes.bandwidth.bandwidth_settings import parse_settings
 
         settings = parse_settings(source, destination, expect=as_texts(expect), **load)
         run = bandwidth.BandwidthRun(settings, as_pairs(prices), os.fspath(price_file), dry_run=dry_run)
@@ -332,7 +332,7 @@ class Mesh:
     ) -> NodeReport:
         """Probe from every node, and name the culprits, like ``meshkit probe run --by node``."""
         from meshkit.api import node_probes
-        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
         wanted = ProbeRequest(
             sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
@@ -376,14 +376,14 @@ class Mesh:
     ) -> ProbeReport:
         """Return the results of scheduled probes, with their outages."""
         from meshkit.api import probe_runs
-        from meshkit.probes.control import results
+        from meshkit.probes.control import scheduled_results
         from meshkit.probes.evaluation.slo import parse_objective
 
         since_s = parse_duration_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
         conditions = probe_runs.parse_conditions(as_texts(expect))
         percent = parse_objective(slo)
         with denials.explain(), self._connect() as (_, context):  # the markers have all that this needs
-            report = results.collect_results(context, context.federation.name, since_s)
+            report = scheduled_results.collect_results(context, context.federation.name, since_s)
         return probe_runs.evaluate_objective(probe_runs.evaluate(report, conditions), percent)
 
     def rotate(self, *secrets: str, if_due: bool = False, ca_key_lost: bool = False, dry_run: bool = False) -> Result:

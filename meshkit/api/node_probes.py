@@ -18,21 +18,20 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.datacenter_values import schedule_values
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
-from meshkit.probes import risks
-from meshkit.probes.control import port_budget
-from meshkit.probes.node_control import collector_reader, measurement, selection, targets
+from meshkit.probes.control import port_budget, run_warnings
+from meshkit.probes.node_control import collector_reader, node_agents, node_selection
 from meshkit.probes.node_control.node_agents import NodeAgents
-from meshkit.probes.node_control.selection import Nodes
-from meshkit.probes.nodes import node_report, planning
-from meshkit.probes.nodes.inventory import Node
+from meshkit.probes.node_control.node_selection import Nodes
+from meshkit.probes.nodes import node_plans, node_report
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.probes.plain import agents, routes, settings
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.settings import PODS, AgentSettings
-from meshkit.probes.pod import responder
+from meshkit.probes.nodes.node_results import Node
+from meshkit.probes.plain import plain_agents, plain_routes, plain_settings
+from meshkit.probes.plain.plain_agents import Agent
+from meshkit.probes.plain.plain_settings import PODS, AgentSettings
+from meshkit.probes.pod import agent_responder
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
-from meshkit.probes.specs import node_entries
-from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
+from meshkit.probes.specs import probes_file
+from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec
 from meshkit.report.formatting import count, format_duration
 
 MANY_PODS = 100
@@ -41,7 +40,9 @@ MANY_PODS = 100
 RESPONDERS = 3
 """The number of a cluster's agents that other clusters probe. All nodes probe the same ones, so they are comparable."""
 
-FindAddresses = Callable[[NodeAgents, Nodes, Sequence[routes.Pair]], tuple[Mapping[str, targets.Addresses], list[str]]]
+FindAddresses = Callable[
+    [NodeAgents, Nodes, Sequence[plain_routes.Pair]], tuple[Mapping[str, node_selection.Addresses], list[str]]
+]
 """A function that returns the addresses of the pairs' destinations by source, and notes about them."""
 
 
@@ -55,12 +56,12 @@ class NodeRun:
     expect: Sequence[str] = ()
 
     def __post_init__(self) -> None:
-        node_entries.check_by(self.by)
+        probes_file.check_by(self.by)
         if LOCAL in self.wanted.sources:
             raise UsageError("--by: this machine has no nodes", hint="use a cluster, a node or a zone as the source")
         timing = self.timing
-        if (timing.count or (timing.for_s or 0) / timing.interval_s) < planning.MIN_PROBES:
-            text = f"--by needs at least {planning.MIN_PROBES} probes of each kind"
+        if (timing.count or (timing.for_s or 0) / timing.interval_s) < node_plans.MIN_PROBES:
+            text = f"--by needs at least {node_plans.MIN_PROBES} probes of each kind"
             raise UsageError(text, hint="raise --count or --for, or use a shorter --interval")
 
     @property
@@ -89,7 +90,7 @@ class _Site:
 
 def probe_plain(caller: Caller, choice: ClusterChoice, run: NodeRun, given: AgentSettings) -> NodeReport:
     """Probe from the nodes of clusters without a federation. Ask before creating load balancers or many pods."""
-    found = choice.connect(caller, settings.RUN_NAMESPACE)
+    found = choice.connect(caller, plain_settings.RUN_NAMESPACE)
     find = partial(_find_routes, caller, found.session, given)
     return _probe(caller, _Site(found.session, found.clusters, find, found.errors, image=given.image), run)
 
@@ -99,7 +100,7 @@ def probe_mesh(caller: Caller, choice: FederationChoice, run: NodeRun) -> NodeRe
     with caller.connect(*choice.find(caller)) as context:
         federation = context.federation
 
-        def find_gateways(*_: object) -> tuple[dict[str, targets.Addresses], list[str]]:
+        def find_gateways(*_: object) -> tuple[dict[str, node_selection.Addresses], list[str]]:
             known = discover_mesh(context, catalogs=False).gateways
             addresses = {name: [address] for name, address in known.items()}
             unknown = [dc.name for dc in federation.datacenters if dc.name not in known]
@@ -115,7 +116,7 @@ def read_latest(
     caller: Caller, choice: ClusterChoice | FederationChoice, by: str, expect: Sequence[str] = ()
 ) -> NodeReport:
     """Return the latest results of the scheduled probes from nodes."""
-    node_entries.check_by(by)
+    probes_file.check_by(by)
     probe_runs.parse_conditions(expect)
     if isinstance(choice, ClusterChoice):
         found = choice.connect_to_agents(caller)
@@ -141,7 +142,7 @@ def _read_collectors(
         missing={name: error.text for name, error in failed.items()},
         notes=(
             *(f"{name}: the schedule has no probes from nodes" for name, each in found.items() if each is None),
-            *risks.describe_found(summary for each in results for summary in each.summaries),
+            *run_warnings.describe_found_risks(summary for each in results for summary in each.summaries),
         ),
         began=now,
         ended=now,
@@ -150,14 +151,14 @@ def _read_collectors(
 
 def _probe(caller: Caller, site: _Site, run: NodeRun) -> NodeReport:
     session = site.session
-    listed, errors = session.try_each(partial(selection.read_nodes, session))
+    listed, errors = session.try_each(partial(node_selection.read_nodes, session))
     errors |= site.errors
     sources = _select_sources(site, run, listed, errors)
     spec = _create_spec(site, run, listed, list(sources))
-    for text in risks.describe_expected([spec]):
+    for text in run_warnings.describe_expected_risks([spec]):
         caller.observe(Note(text))
     names = [each.name for each in site.clusters]
-    pairs = settings.list_pairs([spec], names)
+    pairs = plain_settings.list_pairs([spec], names)
     destinations = () if site.federation else [there for _, there in pairs]
     chosen = {name: _choose_responders(listed.get(name, ())) for name in destinations} | sources
     errors = {name: error for name, error in errors.items() if name in chosen}
@@ -172,14 +173,14 @@ def _probe(caller: Caller, site: _Site, run: NodeRun) -> NodeReport:
         senders = [name for name in sources if name in started]
         crossing_s = port_budget.get_node_interval_s(run.timing)
         templates = {
-            name: targets.create_templates(spec, name, addresses.get(name, {}), crossing_s=crossing_s)
+            name: node_selection.create_templates(spec, name, addresses.get(name, {}), crossing_s=crossing_s)
             for name in senders
         }
-        report = _measure(caller, temporary, measurement.Measurement(session, started, templates, run.timing), run.by)
+        report = _measure(caller, temporary, node_agents.Measurement(session, started, templates, run.timing), run.by)
     if spec.kind == LAYER_PROBES and not site.federation:
         notes += [f"{name}: not probed, because it has no agent" for name in started if name not in running]
     failing = sorted({fault.cluster for fault in report.faults if len(fault.nodes) == fault.tested})
-    notes = [*report.notes, *notes, *routes.describe_policies(session, failing)]
+    notes = [*report.notes, *notes, *plain_routes.describe_policies(session, failing)]
     missing = {name: error.text for name, error in errors.items()}
     return replace(report, federation=site.federation, missing=missing, notes=tuple(dict.fromkeys(notes)))
 
@@ -197,17 +198,17 @@ def _select_sources(
         scope = [site.find_cluster(prefix)] if site.find_cluster(prefix) else [each.name for each in site.clusters]
         known = {cluster: listed[cluster] for cluster in scope if cluster in listed}
         name = name if site.find_cluster(prefix) else word
-        if not selection.find_named(name, known):
+        if not node_selection.find_named(name, known):
             site.session.raise_errors({key: errors[key] for key in scope if key in errors}, len(scope))
-        for cluster, nodes in selection.require_named(name, known).items():
+        for cluster, nodes in node_selection.require_named(name, known).items():
             selected.setdefault(cluster, set()).update(nodes)
-    return {name: selection.add_references(nodes, listed.get(name, ())) for name, nodes in selected.items()}
+    return {name: node_selection.add_references(nodes, listed.get(name, ())) for name, nodes in selected.items()}
 
 
 def _create_spec(site: _Site, run: NodeRun, listed: Nodes, sources: Sequence[str]) -> ProbeSpec:
     destinations = []
     for word in run.wanted.destinations:
-        if not site.find_cluster(word) and selection.find_named(word.rpartition("/")[2], listed):
+        if not site.find_cluster(word) and node_selection.find_named(word.rpartition("/")[2], listed):
             hint = "use a cluster or an address. Each node also probes other nodes of its own cluster"
             raise UsageError(f"{word}: a node or a zone can't be the destination", hint=hint)
         destinations.append(word if site.federation else plain_probes.find_name(word, site.clusters))
@@ -215,11 +216,11 @@ def _create_spec(site: _Site, run: NodeRun, listed: Nodes, sources: Sequence[str
     is_inside = len(sources) == 1 and destinations == list(sources)  # other probes refuse this
     names = [each.name for each in site.clusters]
     spec = create_spec(replace(wanted, destinations=()) if is_inside else wanted, names, run.timing, run.expect)
-    return node_entries.require_for_nodes(replace(spec, destinations=tuple(sources)) if is_inside else spec, run.by)
+    return probes_file.require_for_nodes(replace(spec, destinations=tuple(sources)) if is_inside else spec, run.by)
 
 
 def _choose_responders(nodes: Sequence[Node]) -> list[Node]:
-    return selection.spread([node for node in nodes if not node.untested], RESPONDERS)
+    return node_selection.spread([node for node in nodes if not node.untested], RESPONDERS)
 
 
 def _start(caller: Caller, temporary: NodeAgents, nodes: Nodes) -> tuple[Nodes, Mapping[str, MeshkitError]]:
@@ -227,11 +228,11 @@ def _start(caller: Caller, temporary: NodeAgents, nodes: Nodes) -> tuple[Nodes, 
     if pods > MANY_PODS:
         caller.confirm(f"start a temporary pod on each of {pods:,} nodes in {', '.join(nodes)}?")
     began = time.monotonic()
-    caller.observe(Started(agents.TASK))
+    caller.observe(Started(plain_agents.TASK))
     started, errors = temporary.start_all(nodes)
     if started:
         running = sum(not node.untested for some in started.values() for node in some)
-        caller.observe(Finished(agents.TASK, time.monotonic() - began, text=count(running, "temporary pod")))
+        caller.observe(Finished(plain_agents.TASK, time.monotonic() - began, text=count(running, "temporary pod")))
     return started, errors
 
 
@@ -241,8 +242,8 @@ def _find_routes(  # noqa: PLR0913, PLR0917 - a partial binds the first three
     given: AgentSettings,
     temporary: NodeAgents,
     nodes: Nodes,
-    pairs: Sequence[routes.Pair],
-) -> tuple[dict[str, targets.Addresses], list[str]]:
+    pairs: Sequence[plain_routes.Pair],
+) -> tuple[dict[str, node_selection.Addresses], list[str]]:
     """Choose the routes with several agents of each cluster, so that a broken node doesn't decide."""
     responders = {name: found for name, some in nodes.items() if (found := _choose_responders(some))}
 
@@ -254,28 +255,28 @@ def _find_routes(  # noqa: PLR0913, PLR0917 - a partial binds the first three
     spares = [choose_agents(turn) for turn in range(1, turns)]
     chosen = plain_probes.choose_routes(caller, session, first, pairs, given, spares=spares)
     # Connections to another program would succeed, and hide the broken route.
-    routes.require_pods({pair: route for pair, route in chosen.items() if route.is_foreign})
+    plain_routes.require_pods({pair: route for pair, route in chosen.items() if route.is_foreign})
     addresses: dict[str, dict[str, list[tuple[str, int]]]] = {}
     for (here, there), route in chosen.items():
         hosts = [node.address for node in responders[there]] if route.via == PODS else [route.host]
-        addresses.setdefault(here, {})[there] = [(host, responder.PORT) for host in hosts]
-    return dict(addresses), routes.describe(session, chosen)
+        addresses.setdefault(here, {})[there] = [(host, agent_responder.PORT) for host in hosts]
+    return dict(addresses), plain_routes.describe_routes(session, chosen)
 
 
-def _measure(caller: Caller, temporary: NodeAgents, planned: measurement.Measurement, by: str) -> NodeReport:
+def _measure(caller: Caller, temporary: NodeAgents, planned: node_agents.Measurement, by: str) -> NodeReport:
     session = planned.session
     began = time.time()
-    caller.observe(Started(measurement.TASK, expected_s=planned.duration_s))
+    caller.observe(Started(node_agents.TASK, expected_s=planned.duration_s))
     results = {each.cluster: each for each in planned.run()}
     clusters = map(session.get_cluster, results)
     after, _ = session.try_each(lambda cluster: temporary.mark_stopped(cluster, results[cluster.name].nodes), clusters)
     current = [replace(each, nodes=after.get(name, each.nodes)) for name, each in results.items()]
     report = node_report.create_report(current, by)
     text = f"{count(sum(row.sent for row in report.rows), 'probe')} from {count(planned.senders, 'node')}"
-    caller.observe(Finished(measurement.TASK, time.time() - began, text=text))
+    caller.observe(Finished(node_agents.TASK, time.time() - began, text=text))
     summaries = (summary for each in current for summary in each.summaries)
-    notes = risks.describe_found(summaries, may_repeat=planned.timing.may_repeat)
-    interval_s = planning.get_shared_interval_s(planned.timing.interval_s, planned.senders)
+    notes = run_warnings.describe_found_risks(summaries, may_repeat=planned.timing.may_repeat)
+    interval_s = node_plans.get_shared_interval_s(planned.timing.interval_s, planned.senders)
     if interval_s > planned.timing.interval_s:
         notes.append(f"to limit the load, each node probed shared targets only every {format_duration(interval_s)}")
     return replace(report, began=began, ended=time.time(), notes=tuple(notes))

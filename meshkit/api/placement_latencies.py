@@ -11,10 +11,10 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import lookup
 from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.plain.settings import PODS, AgentSettings
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.plain.plain_settings import PODS, AgentSettings
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.specs.request import ProbeRequest, parse_pace
+from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
 
 def measure(

@@ -17,8 +17,8 @@ from meshkit.clusters.session import Session
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import discover
 from meshkit.probes.control import agent_reader
-from meshkit.probes.plain.agents import AgentPodRules
-from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
+from meshkit.probes.plain.plain_agents import AgentPodRules
+from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
 
 _NAMESPACE = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 

@@ -7,15 +7,15 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.federation_state import FederationState
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.health import reader
-from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.health import health_reader
+from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.mesh.federation.caller import Caller
 
 
 def read_plain_status(caller: Caller, choice: ClusterChoice) -> FederationState:
     """Return the evaluated state of clusters without a federation."""
     found = choice.connect_to_agents(caller)
-    observation = reader.read_plain(found.session, found.clusters, found.errors, choice.options)
+    observation = health_reader.read_plain(found.session, found.clusters, found.errors, choice.options)
     observation.require_permissions()
     if choice.namespace and not observation.schedules:
         _require_namespace(found.session, choice.namespace)

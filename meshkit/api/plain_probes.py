@@ -19,17 +19,16 @@ from meshkit.clusters.session import AnySession
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.probes.control import regions
-from meshkit.probes.control.credentials import Credentials
-from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.plain import agents, load_balancers, routes, settings
-from meshkit.probes.plain.prepared_run import PreparedRun
-from meshkit.probes.plain.settings import AUTO, PODS, AgentSettings
-from meshkit.probes.plain.temporary_agents import TemporaryAgents
-from meshkit.probes.pod import responder
+from meshkit.probes.control.agent_runs import PreparedRun
+from meshkit.probes.control.probe_credentials import Credentials
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.plain import plain_agents, plain_routes, plain_settings
+from meshkit.probes.plain.plain_agents import TemporaryAgents
+from meshkit.probes.plain.plain_settings import AUTO, PODS, AgentSettings
+from meshkit.probes.pod import agent_responder
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
-from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
-from meshkit.probes.specs.service_location import parse_address
+from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec, parse_address
 from meshkit.report.formatting import count
 
 
@@ -53,28 +52,28 @@ def probe(caller: Caller, run: PlainRun) -> ProbeReport:
 @contextmanager
 def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
     """Start the agents, and delete them afterwards. Skip clusters that fail, unless no probe would be left."""
-    found = run.choice.connect(caller, settings.RUN_NAMESPACE)
+    found = run.choice.connect(caller, plain_settings.RUN_NAMESPACE)
     spec = _create_spec(run, found.clusters)
     session = found.session
-    involved = settings.list_involved([spec], [each.name for each in found.clusters])
+    involved = plain_settings.list_involved([spec], [each.name for each in found.clusters])
     credentials = Credentials()
     sources = [each.name for each in session.clusters if spec.is_for(each.name)]
     call_each(lambda source: credentials.check(session, source, spec.find_references()), sources)
     with TemporaryAgents(session, run.agents.image, net_raw=spec.kind == "path") as temporary:
         began = time.monotonic()
-        caller.observe(Started(agents.TASK))
+        caller.observe(Started(plain_agents.TASK))
         started, errors = session.try_each(temporary.start, [c for c in session.clusters if c.name in involved])
         errors |= {name: error for name, error in found.errors.items() if name in involved}
-        pairs = settings.list_pairs([spec], list(started))
+        pairs = plain_settings.list_pairs([spec], list(started))
         if not (pairs if spec.kind == LAYER_PROBES else started):
             session.raise_errors(errors, len(involved))
         text = f"{count(len(started), 'temporary pod')} in namespace {found.clusters[0].namespace}"
-        caller.observe(Finished(agents.TASK, time.monotonic() - began, text=text))
+        caller.observe(Finished(plain_agents.TASK, time.monotonic() - began, text=text))
         chosen = choose_routes(caller, session, started, pairs, run.agents) if pairs else {}
         plan = replace(
-            routes.create_plan([spec], started, chosen),
+            plain_routes.create_plan([spec], started, chosen),
             credentials=credentials,
-            notes=tuple(routes.describe(session, chosen)),
+            notes=tuple(plain_routes.describe_routes(session, chosen)),
             floors=regions.get_min_rtts({each.name: each.tags["region"] for each in session.clusters}),
         )
         yield PreparedRun(session, plan, {name: error.text for name, error in errors.items()})
@@ -83,29 +82,29 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
 def choose_routes(  # noqa: PLR0913 - only probes from nodes have spares
     caller: Caller,
     session: AnySession,
-    started: Mapping[str, agents.Agent],
-    pairs: Sequence[routes.Pair],
+    started: Mapping[str, plain_agents.Agent],
+    pairs: Sequence[plain_routes.Pair],
     given: AgentSettings,
     *,
-    spares: routes.Spares = (),
-) -> routes.Routes:
+    spares: plain_routes.Spares = (),
+) -> plain_routes.Routes:
     """Return routes to pods, even broken ones, unless the user has chosen load balancers.
 
     A fallback to a load balancer would go around a broken VPN, and report a working network.
     """
     if given.via in (AUTO, PODS):
-        return routes.check_pods(session, started, pairs, spares)
+        return plain_routes.check_pods(session, started, pairs, spares)
     kind = given.via
     via = dict.fromkeys(sorted(destination for _, destination in pairs), kind)
-    balancers = load_balancers.LoadBalancers(session, read_features, given.source_ranges, given.extra_ports)
+    balancers = plain_routes.LoadBalancers(session, read_features, given.source_ranges, given.extra_ports)
     session.each(lambda cluster: balancers.find_provider(cluster, kind), map(session.get_cluster, via))
-    ports = " and ".join(f"port {port}" for port in (responder.PORT, *given.extra_ports))
+    ports = " and ".join(f"port {port}" for port in (agent_responder.PORT, *given.extra_ports))
     caller.say(f"this run needs {kind} load balancers with {ports}, for which clouds charge")
     caller.confirm(f"create temporary {kind} load balancers in {', '.join(via)}?")
     began = time.monotonic()
-    caller.observe(Started(load_balancers.TASK))
-    opened = routes.open_load_balancers(balancers, started, pairs, via, spares)
-    caller.observe(Finished(load_balancers.TASK, time.monotonic() - began, text=count(len(via), "load balancer")))
+    caller.observe(Started(plain_routes.TASK))
+    opened = plain_routes.open_load_balancers(balancers, started, pairs, via, spares)
+    caller.observe(Finished(plain_routes.TASK, time.monotonic() - began, text=count(len(via), "load balancer")))
     return opened
 
 
@@ -120,7 +119,7 @@ def _create_spec(run: PlainRun, clusters: Sequence[PlainCluster]) -> ProbeSpec:
     is_between_clusters = not wanted.mechanism and set(destinations) <= set(names)
     layers = wanted.layers or ((NETWORK,) if is_between_clusters else ())
     wanted = replace(wanted, sources=sources, destinations=destinations, layers=layers)
-    return settings.adapt_spec(create_spec(wanted, names, run.timing, run.expect), names)
+    return plain_settings.adapt_spec(create_spec(wanted, names, run.timing, run.expect), names)
 
 
 def find_name(word: str, clusters: Sequence[PlainCluster]) -> str:
@@ -131,7 +130,7 @@ def find_name(word: str, clusters: Sequence[PlainCluster]) -> str:
     if name := known.get(word) or known.get(find_context(word)):
         return name
     if word.partition("/")[0] in known:
-        hint = f"{settings.SERVICE_HINT}. For a node or a zone, add --by node"
+        hint = f"{plain_settings.SERVICE_HINT}. For a node or a zone, add --by node"
         raise UsageError(f"{word}: probes of a service by its name need a federation", hint=hint)
     hint = f"use one of {', '.join(each.name for each in clusters)}, or add: --context {shlex.quote(word)}"
     raise UsageError(f"{word}: not one of the selected clusters", hint=hint)

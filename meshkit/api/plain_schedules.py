@@ -22,18 +22,18 @@ from meshkit.clusters.session import AnySession
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.cluster_features import read_features
-from meshkit.probes.control import credentials, probe_agent, results, schedules, webhooks
+from meshkit.probes.control import agent_config_maps, probe_credentials, schedule_release, scheduled_results, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
-from meshkit.probes.plain import installed_agents, routes, settings, stale_addresses
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.load_balancers import LoadBalancers
-from meshkit.probes.plain.settings import AUTO, INTERNAL, PODS, PUBLIC, AgentSettings
-from meshkit.probes.pod import responder
+from meshkit.probes.plain import installed_agents, plain_routes, plain_settings
+from meshkit.probes.plain.plain_agents import Agent
+from meshkit.probes.plain.plain_routes import LoadBalancers
+from meshkit.probes.plain.plain_settings import AUTO, INTERNAL, PODS, PUBLIC, AgentSettings
+from meshkit.probes.pod import agent_responder
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 
-_COST = f"It opens port {responder.PORT}, and clouds charge for it. For other routes, use --via"
+_COST = f"It opens port {agent_responder.PORT}, and clouds charge for it. For other routes, use --via"
 ROUTE_TEXTS = {
     PODS: "probes use the address of the agent's pod. If Kubernetes replaces the pod, run this command again",
     INTERNAL: f"the agent gets an internal load balancer. {_COST}",
@@ -66,20 +66,22 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     session = choice.connect_to_agents(caller).require_all()
     names = [each.name for each in session.clusters]
     loaded = probe_schedules.load_schedule(caller, file, names, by)
-    wanted = [settings.adapt_spec(spec, names) for spec in loaded.entries]
+    wanted = [plain_settings.adapt_spec(spec, names) for spec in loaded.entries]
     loaded = replace(loaded, entries=wanted)
     node_schedules.require_permissions(session, wanted)
     releases = session.each(lambda cluster: installed_agents.create_release(session, cluster, wanted, own, given.image))
     if own:
         session.each(lambda cluster: installed_agents.check_values(session, cluster, releases[cluster.name]))
     balancers = LoadBalancers(session, read_features, given.source_ranges)
-    destinations = {destination for _, destination in settings.list_pairs(wanted, names)}
+    destinations = {destination for _, destination in plain_settings.list_pairs(wanted, names)}
     probed = [name for name in names if name in destinations]
     via = dict(zip(probed, call_each(partial(_choose_route, balancers, given.via), probed), strict=True))
-    sources = settings.list_sources(wanted, names)
+    sources = plain_settings.list_sources(wanted, names)
     webhooks.check(session, loaded.webhook, map(session.get_cluster, sources))
-    credentials.check_schedule(session, loaded, map(session.get_cluster, sources))
-    deletions = schedules.list_deletions(session, [each for each in session.clusters if each.name not in sources])
+    probe_credentials.check_schedule(session, loaded, map(session.get_cluster, sources))
+    deletions = schedule_release.list_deletions(
+        session, [each for each in session.clusters if each.name not in sources]
+    )
     deletion_plans.show(caller.observe, deletions)
     probe_schedules.show_schedule(caller, loaded, names)
     caller.say(f"{', '.join(names)}: a probe agent runs in namespace {session.clusters[0].namespace}")
@@ -105,29 +107,29 @@ def install_schedule(caller: Caller, plan: SchedulePlan) -> None:
     caller.confirm(f"run these probes in {', '.join(plan.releases)}{suffix}?")
     session.approvals.add(plan.deletions)
     began = time.monotonic()
-    caller.observe(Started(schedules.TASK))
+    caller.observe(Started(schedule_release.TASK))
     with _lock(session):
         agents = session.each(lambda cluster: installed_agents.install(session, cluster, plan.releases[cluster.name]))
         chosen = _open_routes(plan, agents)
-        resolved = routes.create_plan(plan.wanted, agents, chosen)
+        resolved = plain_routes.create_plan(plan.wanted, agents, chosen)
         used = {to: r.via for (_, to), r in chosen.items()}
 
         def install(cluster: Cluster) -> None:
             values = installed_agents.create_schedule_values(cluster, plan.releases[cluster.name])
-            hosts = {to: [(r.host, responder.PORT)] for (here, to), r in chosen.items() if here == cluster.name}
+            hosts = {to: [(r.host, agent_responder.PORT)] for (here, to), r in chosen.items() if here == cluster.name}
             nodes = node_schedules.create_values(plan.wanted, cluster.name, hosts, plan.releases[cluster.name].values)
-            outages = schedules.create_outage_values(session, cluster, plan.spec, resolved, plan.selection)
+            outages = schedule_release.create_outage_values(session, cluster, plan.spec, resolved, plan.selection)
             values = node_schedules.add_tolerations(session, cluster, {**values, **nodes, **outages})
-            release = schedules.create_release(cluster, plan.wanted, resolved, values)
-            schedules.install_release(session, cluster, release)
+            release = schedule_release.create_release(cluster, plan.wanted, resolved, values)
+            schedule_release.install_release(session, cluster, release)
             if nodes:
-                node_schedules.wait_for_collector(session, schedules.TASK, cluster)
-            probe_agent.delete_old_archives(session, cluster)
+                node_schedules.wait_for_collector(session, schedule_release.TASK, cluster)
+            agent_config_maps.delete_old_archives(session, cluster)
 
         session.each(install)
         session.each(lambda each: installed_agents.delete_load_balancers(session, each, keep=used.get(each.name, "")))
-    caller.observe(Finished(schedules.TASK, time.monotonic() - began))
-    for line in routes.describe(session, chosen):
+    caller.observe(Finished(schedule_release.TASK, time.monotonic() - began))
+    for line in plain_routes.describe_routes(session, chosen):
         caller.say(line)
     if broken := [f"{here} to {there}" for (here, there), route in chosen.items() if not route.works]:
         advice = (
@@ -136,17 +138,17 @@ def install_schedule(caller: Caller, plan: SchedulePlan) -> None:
         caller.observe(Note(f"these paths don't work now: {', '.join(broken)}{advice}"))
 
 
-def _open_routes(plan: SchedulePlan, agents: Mapping[str, Agent]) -> routes.Routes:
+def _open_routes(plan: SchedulePlan, agents: Mapping[str, Agent]) -> plain_routes.Routes:
     session = plan.balancers.session
-    pairs = settings.list_pairs(plan.wanted, list(agents))
+    pairs = plain_settings.list_pairs(plan.wanted, list(agents))
     if PODS in plan.via.values():
-        return routes.check_pods(session, agents, pairs)
-    return routes.open_load_balancers(plan.balancers, agents, pairs, plan.via)
+        return plain_routes.check_pods(session, agents, pairs)
+    return plain_routes.open_load_balancers(plan.balancers, agents, pairs, plan.via)
 
 
 def delete_schedule(caller: Caller, choice: ClusterChoice, *, purge: bool = False, dry_run: bool = False) -> bool:
     """Ask, then remove the agents and load balancers, and with ``purge`` the results. Return False if none exist."""
-    found = choice.connect(caller, settings.SCHEDULE_NAMESPACE)
+    found = choice.connect(caller, plain_settings.SCHEDULE_NAMESPACE)
     used = found.session.each(lambda cluster: installed_agents.has_objects(found.session, cluster, with_results=purge))
     session = replace(found.session, clusters=tuple(each for each in found.session.clusters if used[each.name]))
     if session.clusters:
@@ -184,8 +186,8 @@ def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expe
         raise MeshkitError(text, hint=f"create a schedule: meshkit probe schedule {choice.options}")
     missing = {name: text for name in used if not used[name]} | {name: error.text for name, error in errors.items()}
     session = replace(session, clusters=tuple(each for each in session.clusters if each.name not in missing))
-    report = probe_runs.evaluate(results.collect_results(session, "", since_s), conditions)
-    notes = (*report.notes, *stale_addresses.describe(session))
+    report = probe_runs.evaluate(scheduled_results.collect_results(session, "", since_s), conditions)
+    notes = (*report.notes, *installed_agents.describe_stale_addresses(session))
     return replace(report, missing={**report.missing, **missing}, notes=notes)
 
 

@@ -9,16 +9,16 @@ from pathlib import Path
 from meshkit.base.errors import UsageError
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.mesh.federation.gitops.files import check_secrets_folder
-from meshkit.probes.blackbox import conversion
-from meshkit.probes.blackbox.conversion import ProbeImport
+from meshkit.probes.blackbox import blackbox_import
+from meshkit.probes.blackbox.blackbox_import import ProbeImport
 
 
 def import_probes(paths: Sequence[Path | str], secrets: Path | None = None) -> ProbeImport:
     """Return the probes.yaml for the files. With ``secrets``, write each inline credential to a file in that folder."""
     if secrets is None:
-        return conversion.convert(paths)
+        return blackbox_import.convert(paths)
     check_secrets_folder(secrets, None)
-    result = conversion.convert(paths)
+    result = blackbox_import.convert(paths)
     folder = PrivateFolder(secrets)
     contents = {key.name: key.value.encode() for key in result.secrets if not key.path}
     for name, content in contents.items():

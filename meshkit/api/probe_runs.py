@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api.exposure_probes import single_runs
+from meshkit.api import exposure_probes
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
 from meshkit.base.model.federation import Federation
@@ -16,23 +16,22 @@ from meshkit.base.platforms.nat_ports import get_nat
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs, targets
+from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs
 from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
 from meshkit.mesh.federation.state import state_directory
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.probes import risks
-from meshkit.probes.control import local_limits, port_budget, runs
+from meshkit.probes.control import agent_runs, port_budget, run_warnings
 from meshkit.probes.evaluation import expect as expectations
 from meshkit.probes.evaluation import slo
+from meshkit.probes.evaluation.connection_layers import order
 from meshkit.probes.evaluation.expect import REFUSED, Condition, Verdict
-from meshkit.probes.evaluation.layers import order
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.reasons import OK, REFUSALS
-from meshkit.probes.series import Series
-from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
-from meshkit.report.probes.budgets import format_availability
+from meshkit.probes.sample import Series
+from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec
+from meshkit.report.probes.probe_text_tables import format_availability
 
 TASK = "probe"
 MIN_AGE_S = 60.0
@@ -48,10 +47,10 @@ def prepare(
     """Connect to the federation's datacenters, and check a request against them."""
     found, state = _find_federation(caller, choice, wanted)
     with caller.connect(found, state) as context:
-        spec: ProbeSpec | None = single_runs.find_spec(context, wanted, timing, expect)
+        spec: ProbeSpec | None = exposure_probes.find_spec(context, wanted, timing, expect)
         if spec is None:
             spec = create_spec(wanted, [dc.name for dc in found.datacenters], timing, expect)
-            single_runs.warn_of_policies(context, (spec,))
+            exposure_probes.warn_of_policies(context, (spec,))
             spec = _fit_to_nat(context, spec, timing)
         yield context, spec
 
@@ -90,41 +89,43 @@ def run_probes(
     context: Context, wanted: Sequence[ProbeSpec], timing: Pace, view: MeshView | None = None
 ) -> ProbeReport:
     """Run probes, and report their progress. Without a ``view`` of the mesh, discover the mesh first."""
-    if wanted and isinstance(wanted[0], single_runs.CallerSpec):
-        with single_runs.start_agents(context, wanted[0]) as prepared:
+    if wanted and isinstance(wanted[0], exposure_probes.CallerSpec):
+        with exposure_probes.start_agents(context, wanted[0]) as prepared:
             return run_with_progress(context.observe, prepared.plan, timing, prepared.run)
     if len(wanted) == 1:
         timing = replace(timing, interval_s=wanted[0].every_s, count=port_budget.fit_count(wanted[0], timing))
-    plan = targets.resolve_probes(context, wanted, view)
+    plan = mesh_runs.resolve_probes(context, wanted, view)
     return run_with_progress(context.observe, plan, timing, partial(mesh_runs.run_probes, context, plan))
 
 
 def run_with_progress(
-    observe: Observer, plan: runs.ProbePlan, timing: Pace, run: Callable[..., ProbeReport]
+    observe: Observer, plan: agent_runs.ProbePlan, timing: Pace, run: Callable[..., ProbeReport]
 ) -> ProbeReport:
     """Call ``run`` with the length of the run and ``on_windows``, and report the progress of a plan's probes."""
     series = sum(len(probes) for probes in plan.probes.values())
     each = timing.count if timing.count is not None else int((timing.for_s or 0) / timing.interval_s)
-    refusals = {each_series for each_series, texts in runs.get_expectations(plan).items() if REFUSED in texts}
+    refusals = {each_series for each_series, texts in agent_runs.get_expectations(plan).items() if REFUSED in texts}
     began = time.monotonic()
     progress = ProgressCounter(observe, max(1, series * each), refusals)
     observe(Started(TASK, expected_s=each * timing.interval_s))
-    length = runs.RunLength(timing.count, timing.for_s, may_repeat=timing.may_repeat)
+    length = agent_runs.RunLength(timing.count, timing.for_s, may_repeat=timing.may_repeat)
     is_repeated = timing.may_repeat and each > 1
     outcome = run(length, on_windows=add_warnings(observe, progress) if is_repeated else progress)
     observe(Finished(TASK, time.monotonic() - began, text=progress.text))
-    notes = risks.describe_found(outcome.summaries.values(), may_repeat=timing.may_repeat) if each > 1 else ()
+    notes = (
+        run_warnings.describe_found_risks(outcome.summaries.values(), may_repeat=timing.may_repeat) if each > 1 else ()
+    )
     failed = [key for key, summary in outcome.summaries.items() if summary.is_down]
-    unused = local_limits.describe_unused_proxy(plan.probes.get(LOCAL, ()), failed)
+    unused = run_warnings.describe_unused_proxy(plan.probes.get(LOCAL, ()), failed)
     return replace(outcome, notes=(*outcome.notes, *notes, *unused))
 
 
-def add_warnings(observe: Observer, on_windows: runs.OnWindows) -> runs.OnWindows:
+def add_warnings(observe: Observer, on_windows: agent_runs.OnWindows) -> agent_runs.OnWindows:
     """Return a callback that also warns, once and during the run, of each target that counts connections."""
     shown: set[str] = set()
 
     def receive(windows: Sequence[Summary]) -> None:
-        for text in risks.describe_found(windows):
+        for text in run_warnings.describe_found_risks(windows):
             if text not in shown:
                 shown.add(text)
                 observe(Note(text))
@@ -142,15 +143,15 @@ def run_matrix(context: Context, spec: ProbeSpec, timing: Pace) -> ProbeReport:
     return merge_reports(check_intentions(context, spec, view), run_probes(context, (spec,), timing, view))
 
 
-def watch(context: Context, spec: ProbeSpec, show: runs.OnWindows) -> None:
+def watch(context: Context, spec: ProbeSpec, show: agent_runs.OnWindows) -> None:
     """Probe until Ctrl-C, without progress events, which would disturb a live view."""
     quiet = replace(context, observe=ignore)
-    if isinstance(spec, single_runs.CallerSpec):
-        with single_runs.start_agents(quiet, spec) as prepared:
-            lost = prepared.run(runs.RunLength(), on_windows=show).missing
+    if isinstance(spec, exposure_probes.CallerSpec):
+        with exposure_probes.start_agents(quiet, spec) as prepared:
+            lost = prepared.run(agent_runs.RunLength(), on_windows=show).missing
         reasons = "; ".join(f"{name}: {why}" for name, why in lost.items())
         raise UnreachableError(f"the probes have ended: {reasons}", hint="run the command again")
-    mesh_runs.run_probes(quiet, targets.resolve_probes(quiet, (spec,)), runs.RunLength(), on_windows=show)
+    mesh_runs.run_probes(quiet, mesh_runs.resolve_probes(quiet, (spec,)), agent_runs.RunLength(), on_windows=show)
 
 
 def check_intentions(context: Context, spec: ProbeSpec, view: MeshView) -> ProbeReport:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache, partial
 
-from meshkit.api.exposure_probes import entries, single_runs
+from meshkit.api import exposure_probes
 from meshkit.api.operation_results import Result
 from meshkit.base.compatibility.command_line import create_notifier
 from meshkit.base.events import Note
@@ -19,14 +19,13 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes import risks
-from meshkit.probes.control import credentials, nearby, schedules, webhooks
+from meshkit.probes.control import probe_credentials, recorded_changes, run_warnings, schedule_release, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe_spec import ScheduleSpec
-from meshkit.probes.specs import node_entries, probes
+from meshkit.probes.specs import probes_file
 from meshkit.report import formatting
-from meshkit.report.probes import schedule as report
+from meshkit.report.probes import schedule_formats
 
 
 def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "", dry_run: bool = False) -> Result:
@@ -37,21 +36,21 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
     @cache
     def read_federation() -> Federation:
         with caller.connect(found, state) as reading:
-            return single_runs.read_federation(reading)
+            return exposure_probes.read_federation(reading)
 
-    loaded = load_schedule(caller, file, names, by, partial(entries.expand, read_federation))
+    loaded = load_schedule(caller, file, names, by, partial(exposure_probes.expand_entry, read_federation))
     wanted = loaded.entries
 
     def ask() -> None:
         show_schedule(caller, loaded, names)
-        single_runs.warn_of_policies(context, wanted)
+        exposure_probes.warn_of_policies(context, wanted)
         if not dry_run:
             caller.confirm(f"run these probes in {', '.join(names)}?")
 
     with caller.connect(found, state) as context:
         sources = [dc for dc in found.datacenters if loaded.has_source(dc.name)]
         webhooks.check(context, loaded.webhook, sources)
-        credentials.check_schedule(context, loaded, sources)
+        probe_credentials.check_schedule(context, loaded, sources)
         deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
         began = time.monotonic()
         if not dry_run:
@@ -62,23 +61,27 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
 
 
 def load_schedule(
-    caller: Caller, file: str, names: Sequence[str], by: str, expand: probes.Expand = dict
+    caller: Caller, file: str, names: Sequence[str], by: str, expand: probes_file.Expand = dict
 ) -> ScheduleSpec:
     """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
-    loaded = probes.load(file, names, create_notifier(caller.say), expand) if file else ScheduleSpec((probes.DEFAULT,))
-    return replace(loaded, entries=node_entries.apply_by(loaded.entries, by))
+    loaded = (
+        probes_file.load(file, names, create_notifier(caller.say), expand)
+        if file
+        else ScheduleSpec((probes_file.DEFAULT,))
+    )
+    return replace(loaded, entries=probes_file.apply_by(loaded.entries, by))
 
 
 def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> None:
     """Show the entries of a schedule, and the load of each cluster's agent."""
     wanted = spec.entries
-    caller.say(formatting.table(report.COLUMNS, report.get_rows(wanted)))
-    caller.say(report.describe_load(wanted, names))
-    caller.say(nearby.describe(spec.nearby))
-    caller.say(report.describe_webhook(spec.webhook))
-    for text in report.describe_secrets(wanted):
+    caller.say(formatting.table(schedule_formats.COLUMNS, schedule_formats.get_rows(wanted)))
+    caller.say(schedule_formats.describe_load(wanted, names))
+    caller.say(recorded_changes.describe_namespaces(spec.nearby))
+    caller.say(schedule_formats.describe_webhook(spec.webhook))
+    for text in schedule_formats.describe_secrets(wanted):
         caller.say(text)
-    for text in risks.describe_expected(wanted):
+    for text in run_warnings.describe_expected_risks(wanted):
         caller.observe(Note(text))
     if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:
         caller.say(f"{', '.join(with_nodes)}: each node gets an agent, and a collector may list the cluster's nodes")
@@ -87,9 +90,9 @@ def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> N
 def delete_schedule(caller: Caller, context: Context, *, dry_run: bool = False) -> bool:
     """Ask for confirmation and delete the schedule. Return False if there is none."""
     if dry_run:
-        deletion_plans.show(caller.observe, schedules.list_deletions(context))
+        deletion_plans.show(caller.observe, schedule_release.list_deletions(context))
         return any(context.each(lambda dc: context.helm(dc.name).release(SCHEDULE_RELEASE, dc.namespace)).values())
     question = f"delete the schedule in {', '.join(dc.name for dc in context.clusters)}?"
-    deletion_plans.approve(context, schedules.list_deletions(context), partial(caller.confirm, question))
+    deletion_plans.approve(context, schedule_release.list_deletions(context), partial(caller.confirm, question))
     with lock.held(context) as locked:
         return mesh_schedules.remove_schedule(locked)

@@ -59,7 +59,7 @@ def mechanisms(incomplete: str) -> list[str]:
 
 def layers(incomplete: str) -> list[str]:
     """Complete the layers that probes can test."""
-    from meshkit.probes.evaluation.layers import LAYERS
+    from meshkit.probes.evaluation.connection_layers import LAYERS
 
     return [name for name in LAYERS if name.startswith(incomplete)]
 
@@ -77,7 +77,7 @@ def parties(incomplete: str) -> list[str]:
 
 def codes(incomplete: str) -> list[str]:
     """Complete the codes of causes, checks and errors."""
-    from meshkit.diagnosis.health.catalog import CHECKS
+    from meshkit.diagnosis.health.health_evaluator import CHECKS
     from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
     from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
     from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES

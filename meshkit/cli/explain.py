@@ -62,7 +62,7 @@ def _simplify(code: str) -> str:
 
 def _find_pages() -> dict[str, tuple[str, str]]:
     """Return the short meaning and the full explanation of each code."""
-    from meshkit.diagnosis.health.catalog import CHECKS
+    from meshkit.diagnosis.health.health_evaluator import CHECKS
     from meshkit.diagnosis.trace.engine.cause import render_page
     from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
     from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES

@@ -2,6 +2,10 @@
 
 If probes waited for earlier answers, a slow target would get fewer probes, which hides its latency (coordinated
 omission). Late starts record their delay. Starts that are too late are skipped and counted.
+
+Probes with TLS also have a budget. A handshake takes as much CPU time as dozens of TCP probes, and that work comes a
+round trip after the start. If too many probes started together, they would wait for each other until they time out,
+although their targets are healthy.
 """
 
 from __future__ import annotations
@@ -14,16 +18,49 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.evaluation.summary import LATE_S
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.evaluation.probe_summary import LATE_S
 from meshkit.probes.probe import RETRY_PAUSE_S, Probe, list_references
 from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import PEERS
-from meshkit.probes.transport.handshake_budget import HandshakeBudget
-from meshkit.probes.transport.login_guard import LoginGuard
-from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.sample import PEERS, Sample
+from meshkit.probes.transport.logins import LoginGuard
+from meshkit.probes.transport.probe_loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
+
+HANDSHAKE_SHARE = 0.5
+"""Maximum share of the time for handshakes. The other steps of these probes, and all other probes, need the rest."""
+
+BURST_S = 0.2
+"""Seconds by which starts may be ahead of the steady rate."""
+
+FIRST_COST_S = 0.003
+"""Expected seconds of work for a handshake, until one is measured."""
+
+MAX_COST_S = 0.05
+"""The most that one probe counts, so that a paused process doesn't slow down later starts."""
+
+COST_WEIGHT = 1 / 16
+"""Weight of the newest probe in the moving average of costs."""
+
+MAX_PAUSE_S = MAX_COST_S / HANDSHAKE_SHARE
+"""Maximum seconds that one start delays the next."""
+
+
+class HandshakeBudget:
+    """A token bucket whose rate follows the measured cost of handshakes. ``next_start`` is monotonic time."""
+
+    def __init__(self) -> None:
+        self._cost_s = FIRST_COST_S
+        self.next_start = 0.0
+
+    def reserve(self, now: float) -> None:
+        """Count the start of a probe."""
+        self.next_start = max(self.next_start, now - BURST_S) + self._cost_s / HANDSHAKE_SHARE
+
+    def add_cost(self, work_s: float) -> None:
+        """Update the expected cost with the work for one probe's handshakes."""
+        self._cost_s += COST_WEIGHT * (min(work_s, MAX_COST_S) - self._cost_s)
+
 
 IN_FLIGHT_LIMIT = 4000
 """Maximum number of unfinished probes. Containers usually have enough source ports and file descriptors for them."""

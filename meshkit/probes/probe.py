@@ -1,19 +1,64 @@
-"""Define probes, and convert them to and from JSON for agents."""
+"""Define a probe, and the JSON in which it reaches an agent.
+
+A probe is a target with an interval, a timeout, expectations and the user's labels. The target is the frozen
+dataclass of one mechanism, whose fields are the mechanism's options and can be groups of further options. The
+labels are checked here, and added to the probe's metrics.
+
+Schedules store this JSON in the clusters. It contains references to secrets, but never their values.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, ClassVar, Protocol
 
-from meshkit.base.pod.prometheus import Labels
+from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.probes import mechanisms, target_json
-from meshkit.probes.labels import parse_labels
-from meshkit.probes.sample import Sample
+from meshkit.probes.sample import Sample, Series
 from meshkit.probes.secret_references import SecretReference
-from meshkit.probes.series import Series
 from meshkit.probes.transport.http_fields import MAX_BYTES
-from meshkit.probes.transport.loop import Steps
+from meshkit.probes.transport.probe_loop import Steps
+
+MAX_LABELS = 16
+MAX_LABEL_LENGTH = 128
+CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Characters that end a line, control a terminal or the direction of text, or have no form in UTF-8."""
+
+_OF_SERIES = ("src_cluster", "dst_cluster", "service", "probe", "src_zone", "src_node", "target")
+_OF_METRICS = ("phase", "source", "result", "reason", "expectation", "state", "standing", "scope", "culprit", "le")
+_OF_ALERTS = ("alertname", "severity", "federation", "layer", "kind", "began")
+_OF_PROMETHEUS = ("job", "instance", "pod", "namespace", "container", "endpoint")
+RESERVED_LABELS = frozenset((*_OF_SERIES, *_OF_METRICS, *_OF_ALERTS, *_OF_PROMETHEUS))
+
+
+def parse_labels(given: Mapping[str, Any]) -> Labels:
+    """Return labels in the order of their names, or raise ValueError."""
+    if len(given) > MAX_LABELS:
+        raise ValueError(f"expected at most {MAX_LABELS} labels")
+    for name, value in given.items():
+        if not re.fullmatch(r"[A-Za-z][A-Za-z0-9_]{0,62}", name):
+            raise ValueError("the name of a label needs a letter, and then at most 62 letters, digits and underscores")
+        if name in RESERVED_LABELS:
+            raise ValueError(f"meshkit or Prometheus sets the label {name}, so use a name such as target_{name}")
+        if not (isinstance(value, str) and 0 < len(value) <= MAX_LABEL_LENGTH):
+            raise ValueError(f"the label {name} needs 1 to {MAX_LABEL_LENGTH} characters")
+        if found := CONTROL.search(value):
+            raise ValueError(f"the label {name} contains the control character U+{ord(found[0]):04X}")
+    return tuple(sorted(given.items()))
+
+
+def add_labels(families: Iterable[MetricFamily], added: Mapping[Labels, Labels]) -> Iterator[MetricFamily]:
+    """Yield metrics with further labels. The keys of ``added`` are the labels that identify a probe."""
+    names = {name for key in added for name, _ in key}
+
+    def extend(labels: Labels) -> Labels:
+        return *labels, *added.get(tuple(pair for pair in labels if pair[0] in names), ())
+
+    for family in families:
+        yield replace(family, points=[(extend(labels), value) for labels, value in family.points]) if added else family
+
 
 DEFAULT_TIMEOUT_S = 3.0
 DEFAULT_INTERVAL_S = 10.0

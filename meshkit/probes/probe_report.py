@@ -1,20 +1,24 @@
-"""Collect the results of a probe run or of the agents for renderers."""
+"""Collect the results of a run or of the agents, and tell whether a target, a path or an agent is at fault.
+
+All renderers take a ``ProbeReport``. One agent alone can't tell a broken path from a broken target, so the status of
+a target compares the results of all agents. An agent that starts its probes late is unhealthy, and doesn't count.
+"""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Literal
 
+from meshkit.probes.evaluation.connection_layers import Link, links, order
 from meshkit.probes.evaluation.expect import REFUSED, Verdict, add_implied, imply_reachable
-from meshkit.probes.evaluation.layers import Link, links, order
+from meshkit.probes.evaluation.probe_summary import Summary, describe_delays, merge_summaries
 from meshkit.probes.evaluation.slo import Budget
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.outages.outage import Outage, index_by_series
-from meshkit.probes.outages.records import REQUESTS, Episode
-from meshkit.probes.series import Series
+from meshkit.probes.outages.outage_records import REQUESTS, Episode, Outage, index_by_series
+from meshkit.probes.reasons import INCONCLUSIVE
+from meshkit.probes.sample import Series
 
 TargetState = Literal["up", "path down", "target down", "unknown"]
 
@@ -161,3 +165,48 @@ class ProbeReport:
         requests are failing.
         """
         return not self.unmet and not self.missing and not self.failing_requests
+
+
+Target = tuple[str, str, str]
+"""Destination, service and probe."""
+
+
+def find_unhealthy_agents(summaries: Iterable[Summary]) -> dict[str, str]:
+    """Return the unhealthy agents by source, with the numbers of late and skipped probes."""
+    starts: dict[str, list[int]] = {}
+    for summary in summaries:
+        counted = starts.setdefault(summary.series.source, [0, 0, 0])
+        for place, number in enumerate((summary.sent, summary.late, summary.skipped)):
+            counted[place] += number
+    described = {source: describe_delays(*counted) for source, counted in starts.items()}
+    return {source: why for source, why in described.items() if why}
+
+
+def evaluate_targets(summaries: Iterable[Summary], unhealthy: Collection[str]) -> tuple[TargetStatus, ...]:
+    """Return the status of each target according to the healthy agents.
+
+    Failures caused by an agent itself, such as a missing certificate, are ignored.
+    """
+    seen: dict[Target, dict[str, bool]] = {}
+    for summary in summaries:
+        series = summary.series
+        told = summary.sent - sum(summary.reasons.get(reason, 0) for reason in INCONCLUSIVE)
+        if series.source not in unhealthy and told:
+            votes = seen.setdefault((series.destination, series.service, series.probe), {})
+            votes[series.source] = votes.get(series.source, False) or summary.failed < summary.sent
+    return tuple(create_target_status(target, votes) for target, votes in sorted(seen.items()))
+
+
+def create_target_status(target: Target, votes: Mapping[str, bool]) -> TargetStatus:
+    """Return the status of a target, given whether each source reaches it."""
+    down = tuple(sorted(source for source, is_up in votes.items() if not is_up))
+    state: TargetState
+    if not down:
+        state = "up"
+    elif len(down) < len(votes):
+        state = "path down"
+    elif len(votes) > 1:
+        state = "target down"
+    else:
+        state = "unknown"
+    return TargetStatus(*target, state, down)

@@ -6,12 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.labels import parse_labels
-from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, create_target
+from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, create_target, parse_labels
+from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import SecretReference
-from meshkit.probes.series import Series
 from meshkit.probes.target_json import find_references
 
 LAYER_PROBES = "layers"

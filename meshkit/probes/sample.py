@@ -1,4 +1,6 @@
-"""Record the result of one probe.
+"""Record the result of one probe, and name the series to which it belongs.
+
+A mechanism fills in a sample while its probe runs. Summaries and metrics then group the samples by their series.
 
 Times are in seconds. Phases that were not reached are missing, not 0. Round-trip times come from the kernel if
 possible. Phases come from user-space clocks, which include delays of this process.
@@ -11,6 +13,32 @@ from time import monotonic
 from typing import Literal
 
 from meshkit.probes.reasons import OK
+
+PEERS = "other nodes"
+"""The destination of a node's probes to the agents of its own cluster."""
+
+
+@dataclass(frozen=True)
+class Series:
+    """The labels that group samples in summaries and metrics. They never contain addresses.
+
+    ``source`` and ``destination`` are datacenters (or ``local``). ``probe`` is a layer or a name from the user.
+    """
+
+    source: str
+    destination: str
+    service: str
+    probe: str
+
+    @property
+    def target(self) -> str:
+        """The destination and the service. Addresses outside the mesh have the same name in both."""
+        return self.service if self.destination == self.service else f"{self.destination}/{self.service}"
+
+    def __str__(self) -> str:
+        """Return the series as text for users."""
+        return f"{self.source} to {self.target}: {self.probe}"
+
 
 Clock = Literal["kernel", "user", ""]
 

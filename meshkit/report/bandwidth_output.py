@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from meshkit.base.config.units import format_rate
-from meshkit.probes.bandwidth.results import BandwidthReport, Latency, Measurement
+from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport, Latency, Measurement
 from meshkit.report.formatting import NOTHING, Table, count, format_duration, format_share, table
 
 LIMITS = {"sender_cpu": "sender's CPU", "receiver_cpu": "receiver's CPU", "proxy_cpu": "proxy's CPU"}

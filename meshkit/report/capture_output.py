@@ -18,7 +18,7 @@ from meshkit.diagnosis.capture.session import Result
 from meshkit.diagnosis.capture.stream import TcpStream
 from meshkit.diagnosis.capture.totals import Destination, SideTotals, Totals
 from meshkit.diagnosis.capture.traffic_type import TrafficType
-from meshkit.probes.evaluation.stats import Sketch
+from meshkit.probes.evaluation.probe_summary import Sketch
 from meshkit.probes.reasons import format_one_line
 from meshkit.report.formatting import NOTHING, Table, count, format_duration, format_time
 from meshkit.report.live_view import BROKEN, LiveView

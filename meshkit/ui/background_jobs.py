@@ -12,16 +12,16 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.diagnosis.health.doctor import create_route
+from meshkit.diagnosis.health.federation_issues import create_route
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.mesh.federation.probe_targets import mesh_runs, targets
-from meshkit.probes.control import runs
-from meshkit.probes.evaluation.layers import GATEWAY, NETWORK, RPC
+from meshkit.mesh.federation.probe_targets import mesh_runs
+from meshkit.probes.control import agent_runs
+from meshkit.probes.evaluation.connection_layers import GATEWAY, NETWORK, RPC
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.ui.world import World
@@ -104,8 +104,8 @@ class Actions:
         """Probe the path between two datacenters on the layers that need no intention."""
         layers = (NETWORK, GATEWAY, RPC)
         spec = ProbeSpec("once", sources=(source,), destinations=(destination,), layers=layers, every_s=INTERVAL_S)
-        plan = targets.resolve_probes(self._context, (spec,))
-        return mesh_runs.run_probes(self._context, plan, runs.RunLength(count=COUNT))
+        plan = mesh_runs.resolve_probes(self._context, (spec,))
+        return mesh_runs.run_probes(self._context, plan, agent_runs.RunLength(count=COUNT))
 
     def write_intention(self, wanted: Intention) -> None:
         """Write an intention and wait until all datacenters have it."""

@@ -26,12 +26,12 @@ from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.mesh.federation import state_refresh
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import readable_state
-from meshkit.probes.control import agent_reader, outage_records, results
-from meshkit.probes.node_control import collector_reader, selection
+from meshkit.probes.control import agent_reader, scheduled_results
+from meshkit.probes.node_control import collector_reader, node_selection
 from meshkit.probes.nodes import node_report
-from meshkit.probes.nodes.inventory import NODE
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.probes.outages.records import Records
+from meshkit.probes.nodes.node_results import NODE
+from meshkit.probes.outages.outage_records import Records
 from meshkit.services.exports import reader
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import Flow, merge_flows
@@ -156,7 +156,7 @@ class OutageReader:
         """Return the records of the period before ``now``. Without a ready agent, return the stored ones."""
         since = now - self._period_s
         try:
-            recorded = outage_records.ask_agent(self._cluster, self._ask, since)
+            recorded = scheduled_results.ask_for_records(self._cluster, self._ask, since)
         except agent_reader.NoAgentError:
             return Records.join(self._read_all(now))
         if recorded.since <= since or not with_estimates:
@@ -166,7 +166,7 @@ class OutageReader:
 
     def _read_all(self, now: float) -> tuple[Records, Records]:
         if now - self._all_read_at >= ALL_RESULTS_S:
-            self._all = results.read_outages(self._session, self._cluster, now - self._period_s)
+            self._all = scheduled_results.read_outages(self._session, self._cluster, now - self._period_s)
             self._all_read_at = now
         return self._all
 
@@ -193,7 +193,7 @@ class NodeReader:
                 self._last = node_report.create_report([results], results.by)
                 self._due = self._now() + len(results.nodes) / READ_PER_S
             else:
-                nodes = selection.read_nodes(self._session, self._cluster)
+                nodes = node_selection.read_nodes(self._session, self._cluster)
                 self._last = NodeReport(NODE, {self._cluster.name: tuple(nodes)})
                 self._due = self._now() + self._list_s
         return self._last

@@ -8,8 +8,8 @@ from datetime import datetime
 
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.support.clusters import get_last_time
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.outages import texts
+from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.outages import outage_texts
 from meshkit.ui.live_overview import Overview
 from meshkit.ui.world import DAY_S
 
@@ -85,14 +85,14 @@ def _find_outages(seen: Overview) -> Iterator[Event]:
         series = outage.lowest[0].series
         is_path = series.probe in LAYERS and series.destination in seen.clusters
         yield Event(
-            sign=texts.SIGNS[outage.severity],
+            sign=outage_texts.SIGNS[outage.severity],
             begin=outage.began,
             end=outage.ended or 0.0,
-            subject=texts.format_paths(outage.lowest),
-            text=texts.describe_fault(outage, has_mesh=not seen.is_plain),
+            subject=outage_texts.format_paths(outage.lowest),
+            text=outage_texts.describe_fault(outage, has_mesh=not seen.is_plain),
             clusters=tuple(sorted({name for path in outage.paths for name in path})),
             link=f"/path/{series.source}/{series.destination}" if is_path else f"/cluster/{series.source}",
-            details=(texts.format_times(outage, seen.now), *texts.list_details(outage, seen.now)),
+            details=(outage_texts.format_times(outage, seen.now), *outage_texts.list_details(outage, seen.now)),
         )
 
 

@@ -23,20 +23,19 @@ from meshkit.base.model import thresholds
 from meshkit.base.model.federation_state import DatacenterState, FederationState, ListedProblem
 from meshkit.deploy import release_status
 from meshkit.deploy.outcomes import RUNNING, ReleaseStatus
-from meshkit.diagnosis.health import reader
-from meshkit.diagnosis.health.evaluator import evaluate
-from meshkit.diagnosis.health.observation import Unreadable
-from meshkit.diagnosis.health.paths import WORKING, AgentResults, Path, State
+from meshkit.diagnosis.health import health_reader
+from meshkit.diagnosis.health.health_evaluator import evaluate
+from meshkit.diagnosis.health.health_observation import Unreadable
+from meshkit.diagnosis.health.path_results import WORKING, AgentResults, Path, State
 from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
 from meshkit.mesh.checks.cluster_checks import REACHABLE
 from meshkit.mesh.federation import observe
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.outage import Outage
-from meshkit.probes.outages.records import Records
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import Outage, Records
 from meshkit.report import status_output
 from meshkit.report.formatting import format_time
-from meshkit.report.probes import outages
+from meshkit.report.probes import outage_formats
 from meshkit.report.traffic_output import Key, Rank, flow_as_json, rank_flows
 from meshkit.services.expose.flows import Flow, add_flows, complete_flows
 from meshkit.services.expose.pod.proxy_names import DENIED, DRAINED, READY, UNREACHABLE
@@ -196,7 +195,7 @@ def as_json(overview: Overview) -> dict[str, Any]:
             }
             for path in overview.paths.values()
         ],
-        "outages": outages.as_json(overview.outages, has_mesh=not overview.is_plain),
+        "outages": outage_formats.as_json(overview.outages, has_mesh=not overview.is_plain),
         "flows": [flow_as_json(flow) for flow in overview.flows],
         "releases": [
             {name: getattr(each, name) for name in ("name", "namespace", "cluster", "version", "state", "detail")}
@@ -259,14 +258,16 @@ def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -
     links = () if world.selection else tuple(observe.find_links(states))
     state = FederationState(world.federation.name, datetime.fromtimestamp(now, UTC), states, links)
     workloads = {
-        name: reader.Workloads(
+        name: health_reader.Workloads(
             schedule=_get_schedule(each.results, now),
             node_schedule=_get_node_schedule(each),
             releases=None if each.releases.is_outdated(now) else each.releases.value,
         )
         for name, each in clusters.items()
     }
-    observation = replace(reader.combine(state, workloads), exposed=_get_exposed(world), selection=world.selection)
+    observation = replace(
+        health_reader.combine(state, workloads), exposed=_get_exposed(world), selection=world.selection
+    )
     found = evaluate(observation)
     entry = "agent" if world.selection else "gateway"
     problems = (

@@ -20,8 +20,8 @@ from meshkit.base.model.federation_state import DatacenterState
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import MAX_CALLS, call_all
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.health import paths, reader
-from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.health import health_reader, path_results
+from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.mesh.consul.config_entries import Intention
@@ -29,14 +29,13 @@ from meshkit.mesh.federation import observe
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.drift import list_differences
-from meshkit.probes.control import agent_reader, probe_agent, regions
-from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.outage import index_by_series
-from meshkit.probes.outages.records import Records
+from meshkit.probes.control import agent_config_maps, agent_reader, regions
+from meshkit.probes.evaluation.connection_layers import LAYERS, MESH, NETWORK
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import Records, index_by_series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.services.expose.requests.listing import RequestReport
 from meshkit.ui.cluster_readers import NodeReader, OutageReader, TrafficReader, add_new_exposures, read_exposures
 from meshkit.ui.event_history import Event, create_unread, parse_revision, parse_warning
@@ -110,7 +109,10 @@ class ClusterWatcher:
             results = "results", every.results_s, partial(self._read_results, dc)
             history = "history", every.history_s, partial(self._read_history, dc)
             state = "state", every.state_s, partial(self._read_state, dc)
-            latest: Parts = [results, ("releases", every.results_s, partial(reader.read_releases, self._context, dc))]
+            latest: Parts = [
+                results,
+                ("releases", every.results_s, partial(health_reader.read_releases, self._context, dc)),
+            ]
             # The history of groups depends on the clusters' state. Reading the state can take 10 s, which must not
             # delay the results.
             nodes = "nodes", 2 * every.results_s, NodeReader(self._context, dc, self._world.now, every.state_s).read
@@ -204,13 +206,13 @@ class ClusterWatcher:
             return self._observe(dc)
 
     def _observe(self, dc: Cluster) -> DatacenterState:
-        return reader.read_plain_state(self._context, dc)
+        return health_reader.read_plain_state(self._context, dc)
 
     def _list_more_threads(self, _dc: Cluster, /) -> Sequence[Parts]:
         return ()
 
     def _has_no_agent(self, dc: Cluster) -> bool:
-        return dc.name not in self._pods and probe_agent.is_absent(self._context, dc)
+        return dc.name not in self._pods and agent_config_maps.is_absent(self._context, dc)
 
     def _read_results(self, dc: Cluster) -> AgentResults:
         if self._has_no_agent(dc):
@@ -218,9 +220,9 @@ class ClusterWatcher:
         history = self._world.clusters[dc.name].history.value or {}
         usual_s = {name: each.median_s for name, each in history.items()}
         try:
-            return paths.read_results(dc.name, partial(self._ask_agent, dc), self._world.now(), usual_s)
+            return path_results.read_results(dc.name, partial(self._ask_agent, dc), self._world.now(), usual_s)
         except MeshkitError:
-            if reader.has_schedule(self._context, dc):
+            if health_reader.has_schedule(self._context, dc):
                 raise
             return AgentResults({})
 
@@ -321,7 +323,7 @@ class Watcher(ClusterWatcher):
         return found
 
     def _observe(self, dc: Cluster) -> DatacenterState:
-        return reader.read_datacenter(self._context, *self._neighbors[dc.name])
+        return health_reader.read_datacenter(self._context, *self._neighbors[dc.name])
 
     def _list_more_threads(self, dc: Cluster, /) -> Sequence[Parts]:
         traffic = TrafficReader(self._context, self._context.get_cluster(dc.name))

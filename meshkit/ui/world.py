@@ -18,13 +18,12 @@ from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
 from meshkit.deploy.release_status import Sighting
-from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.probes.outages.outage import Outage
-from meshkit.probes.outages.records import Records
-from meshkit.probes.series import Series
+from meshkit.probes.outages.outage_records import Outage, Records
+from meshkit.probes.sample import Series
 from meshkit.report.html.latency_charts import draw_spark
 from meshkit.report.html.markup import Markup
 from meshkit.ui.cluster_readers import ClusterTraffic

@@ -14,8 +14,7 @@ from typing import Any
 from bench import usage
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, create_target, list_references
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 LATE_S = 0.05

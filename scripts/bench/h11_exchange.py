@@ -1,4 +1,4 @@
-"""Replace ``meshkit.probes.mechanisms.http1.exchange`` with a version that parses responses with h11.
+"""Replace ``meshkit.probes.mechanisms.http_client.exchange_http1`` with a version that parses responses with h11.
 
 h11 does as little as possible. It neither builds nor checks the request, so this version can't send HEAD requests.
 """
@@ -11,12 +11,12 @@ from typing import Any
 import h11
 
 from meshkit.base.protocols.http1_parser import HEAD_LIMIT, Headers
-from meshkit.probes.mechanisms.request import HttpRequest
-from meshkit.probes.mechanisms.response import Body, HttpResponse
-from meshkit.probes.mechanisms.stream import ByteStream
+from meshkit.probes.mechanisms.http_request import HttpRequest
+from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.tcp_connections import ByteStream
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Wait
+from meshkit.probes.transport.probe_loop import Wait
 
 
 def exchange(

@@ -9,16 +9,14 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.node_control import targets
-from meshkit.probes.nodes import planning
-from meshkit.probes.nodes.inventory import Node
-from meshkit.probes.nodes.results import DNS, PEERS, NodeResults, compact
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.node_control import node_selection
+from meshkit.probes.nodes import node_plans
+from meshkit.probes.nodes.node_results import DNS, PEERS, Node, NodeResults, compact_summary
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
-from meshkit.probes.specs.request import parse_pace
+from meshkit.probes.sample import Sample, Series
+from meshkit.probes.specs.probe_request import parse_pace
 
 GATEWAYS = {"eks": [("192.0.2.1", 443)], "gke": [("192.0.2.2", 443)]}
 
@@ -68,8 +66,8 @@ class Network:
         """Return the results of a run at the default rate."""
         numbers = random.Random(self.seed)  # noqa: S311 - a simulation
         pace = parse_pace(from_nodes=True)
-        templates = targets.create_templates(ProbeSpec("layers", every_s=pace.interval_s), "aks", GATEWAYS)
-        plan = planning.NodePlan(self.nodes, templates)
+        templates = node_selection.create_templates(ProbeSpec("layers", every_s=pace.interval_s), "aks", GATEWAYS)
+        plan = node_plans.NodePlan(self.nodes, templates)
         by_name = {node.name: node for node in self.nodes}
         noise = {
             name: numbers.uniform(0, NODE_LOSS) + (STALL_S / duration_s if numbers.random() < STALLING else 0.0)
@@ -117,4 +115,4 @@ def _create_latencies(sent: int) -> dict[str, Any]:
     for _ in range(sent):
         rtt_s = numbers.lognormvariate(math.log(0.001), 0.5)
         summary.add(Sample(phases={"connect": rtt_s}, rtt_s=rtt_s, rtt_source="kernel"))
-    return compact(summary).as_json()
+    return compact_summary(summary).as_json()

@@ -44,10 +44,10 @@ from meshkit.mesh.federation.mesh_yaml.build import from_arguments
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import trust
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.recent import COLUMNS
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.recent_results import COLUMNS
+from meshkit.probes.sample import Series
 
 LATENCY_S = 0.05
 DAY_S = 86_400

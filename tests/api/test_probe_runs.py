@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from meshkit.api.probe_runs import ProgressCounter
 from meshkit.base.events import Event
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.sample import Sample, Series
 
 WANTED, OTHER = Series("aks", "eks", "shop", "intention"), Series("aks", "eks", "shop", "mesh")
 

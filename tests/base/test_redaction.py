@@ -24,7 +24,7 @@ from meshkit.diagnosis.support.redaction import Redactor
 from meshkit.lab import command
 from meshkit.mesh.pki.secret_types import Token
 from meshkit.probes import reasons
-from meshkit.probes.mechanisms import request
+from meshkit.probes.mechanisms import http_request
 from meshkit.ui.world import World
 
 VALUES = st.lists(st.text("ab-", min_size=MIN_SECRET_LENGTH, max_size=20), min_size=1)
@@ -129,7 +129,7 @@ OTHER_CUTS = {
     ): "an object's name",
     ("base/kubernetes.py", "re.sub('[^\\\\w.-]', '.', description)"): "a label that meshkit wrote",
     ("base/model/exposure.py", "stem"): "an object's name",
-    ("probes/blackbox/secret_keys.py", "stem"): "the name of a key in a Secret",
+    ("probes/blackbox/blackbox_files.py", "stem"): "the name of a key in a Secret",
     ("mesh/federation/dns/manual_commands.py", "dc.name"): "a zone's name",
     ("mesh/pki/authority.py", "content"): "it writes a PEM file",
     ("base/pod/pod_http.py", "' '.join(text.split())"): "it has removed the request's only secret",
@@ -218,7 +218,7 @@ def test_details_of_probes_have_no_part_of_secret():
     assert "QZX" not in reasons.format_one_line(f"{'.' * 185} {CANARY}")
     assert "QZX" not in reasons.quote_start(f"{'.' * 30} {CANARY}".encode(), 40)
     with pytest.raises(ValueError, match="does not start with") as raised:
-        request.parse_url(f"ftp://user:{CANARY * 5}@example.test/")
+        http_request.parse_url(f"ftp://user:{CANARY * 5}@example.test/")
     assert "QZX" not in str(raised.value)
 
 

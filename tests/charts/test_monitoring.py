@@ -16,14 +16,13 @@ import yaml
 from charts.rendering import CHARTS
 from linux_only import require_programs
 from meshkit.base.pod import prometheus
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.nodes.inventory import LOST
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.nodes.node_results import LOST
 from meshkit.probes.pod import peer_results
-from meshkit.probes.pod.metrics import Metrics
+from meshkit.probes.pod.agent_metrics import Metrics
 from meshkit.probes.probe_report import TargetStatus
 from meshkit.probes.reasons import INCONCLUSIVE, OK, PROBER_FAULTS
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.services.expose.pod import traffic_counters
 from meshkit.services.expose.pod.proxy_names import COUNTERS
 

@@ -21,8 +21,8 @@ from meshkit.diagnosis.connectivity.results import Outcome
 from meshkit.diagnosis.connectivity.scratch import NAMESPACE, REF
 from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
-from meshkit.probes.control import runs
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.control import agent_runs
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.services.expose import isolation
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod.proxy_names import DENIED, NO_PODS, PROXY
@@ -82,7 +82,7 @@ def federate(world, meshkit, monkeypatch, tmp_path):
         monkeypatch.chdir(tmp_path)
         monkeypatch.setattr(program, "DOWNLOAD_BYTES", program.BLOCK_BYTES)
         monkeypatch.setattr(workload, "fetch", made.fetch)
-        monkeypatch.setattr(runs, "collect_windows", made.collect_windows)
+        monkeypatch.setattr(agent_runs, "collect_windows", made.collect_windows)
         monkeypatch.setattr(isolation, "_test", lambda _, __, imports: (dict.fromkeys(imports, made.isolation), ""))
         monkeypatch.setattr(connections, "connect", made.connect)
         monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)

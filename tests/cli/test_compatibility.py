@@ -20,7 +20,7 @@ from meshkit.cli import command_classes, completion
 from meshkit.cli.app import app
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 from meshkit.report import trace_output
 
 Meshkit = Callable[..., Any]
@@ -110,12 +110,12 @@ def test_trace_has_old_fields_with_old_values() -> None:
 def test_old_key_of_probes_yaml_is_read(tmp_path: Path) -> None:
     path, notices = tmp_path / "probes.yaml", []
     path.write_text("probes:\n- name: a\n  ladder: [rpc]\n")
-    (spec,) = probes.load(path, ["aks", "eks"], lambda *names: notices.append(names)).entries
+    (spec,) = probes_file.load(path, ["aks", "eks"], lambda *names: notices.append(names)).entries
     assert (spec.kind, spec.layers, notices) == ("layers", ("rpc",), [("the key ladder", "layers")])
     for wrong in ("ladder: [wrong]", "ladder: all\n  layers: all"):
         path.write_text(f"probes:\n- name: a\n  {wrong}\n")
         with pytest.raises(UsageError, match=r"probes\.yaml:3"):
-            probes.load(path, ["aks", "eks"])
+            probes_file.load(path, ["aks", "eks"])
 
 
 @pytest.mark.usefixtures("world")

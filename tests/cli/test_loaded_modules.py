@@ -39,7 +39,7 @@ UNUSED_BY_ALL = {
 }
 PROBING = {"dns", "meshkit.probes.mechanisms", "meshkit.probes.transport"}
 TRACERS = {"meshkit.diagnosis.trace.mesh", "meshkit.diagnosis.trace.plain"}
-UNUSED_BY_HEALTH = {"meshkit.diagnosis.health.doctor", *PROBING, *TRACERS}
+UNUSED_BY_HEALTH = {"meshkit.diagnosis.health.federation_issues", *PROBING, *TRACERS}
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def empty_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[
         ("check", "all API servers are reachable", UNUSED_BY_HEALTH),
         ("expose list", "no Service is exposed", UNUSED_BY_HEALTH),
         ("traffic", "no Service is exposed", {"meshkit.diagnosis", *PROBING}),
-        ("probe run aks eks", "aks: no results", {"meshkit.diagnosis", "meshkit.probes.control.schedules"}),
+        ("probe run aks eks", "aks: no results", {"meshkit.diagnosis", "meshkit.probes.control.schedule_release"}),
         ("trace deploy/a svc/b --context aks", "aks: not found", {"meshkit.diagnosis.trace.mesh.collect"}),
     ],
 )

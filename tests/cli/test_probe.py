@@ -13,13 +13,13 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.probe_targets import mesh_runs, mesh_schedules, targets
-from meshkit.mesh.federation.probe_targets.targets import MeshPlan
-from meshkit.probes.control import results, runs, schedules
+from meshkit.mesh.federation.probe_targets import mesh_runs, mesh_schedules
+from meshkit.mesh.federation.probe_targets.mesh_runs import MeshPlan
+from meshkit.probes.control import agent_runs, schedule_release, scheduled_results
 from meshkit.probes.evaluation import expect
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 from report.probe_reports import create_report
 
 Meshkit = Callable[..., Any]
@@ -31,7 +31,7 @@ class Probing:
     def __init__(self) -> None:
         self.asked: list[tuple[str, Any]] = []
         self.answer: ProbeReport = create_report(conditions="reachable")
-        self.paces: list[runs.RunLength] = []
+        self.paces: list[agent_runs.RunLength] = []
         self.scheduled: dict[str, tuple[ProbeSpec, ...]] = {}
         self.removed = True
         self.interrupt = False
@@ -41,7 +41,9 @@ class Probing:
         self.asked.append(("run", tuple(wanted)))
         return MeshPlan({})
 
-    def run(self, context: Any, plan: MeshPlan, pace: runs.RunLength, *, on_windows: runs.OnWindows) -> ProbeReport:
+    def run(
+        self, context: Any, plan: MeshPlan, pace: agent_runs.RunLength, *, on_windows: agent_runs.OnWindows
+    ) -> ProbeReport:
         del context, plan
         self.paces.append(pace)
         on_windows(self.answer.windows)
@@ -49,9 +51,9 @@ class Probing:
             raise KeyboardInterrupt
         return self.answer
 
-    def installed(self, context: Any) -> dict[str, schedules.InstalledSchedule]:
+    def installed(self, context: Any) -> dict[str, schedule_release.InstalledSchedule]:
         del context
-        return {name: schedules.InstalledSchedule(wanted, ()) for name, wanted in self.scheduled.items()}
+        return {name: schedule_release.InstalledSchedule(wanted, ()) for name, wanted in self.scheduled.items()}
 
     def collect(self, context: Any, _title: str, since_s: float) -> ProbeReport:
         del context
@@ -73,11 +75,11 @@ def probing(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> Probing:
     """Return a healthy federation whose probes are recorded."""
     runner.run(world.context())
     made = Probing()
-    monkeypatch.setattr(targets, "resolve_probes", made.resolve)
+    monkeypatch.setattr(mesh_runs, "resolve_probes", made.resolve)
     monkeypatch.setattr(mesh_runs, "run_probes", made.run)
-    monkeypatch.setattr(results, "collect_results", made.collect)
+    monkeypatch.setattr(scheduled_results, "collect_results", made.collect)
     monkeypatch.setattr(mesh_schedules, "deploy_schedule", made.deploy)
-    monkeypatch.setattr(schedules, "read_schedules", made.installed)
+    monkeypatch.setattr(schedule_release, "read_schedules", made.installed)
     monkeypatch.setattr(mesh_schedules, "remove_schedule", made.remove)
     return made
 
@@ -86,7 +88,7 @@ def test_example_in_help_is_valid(meshkit: Meshkit, tmp_path: Path) -> None:
     lines = meshkit("probe", "schedule", "--help").out.partition("A probes.yaml:\n")[2].partition("\nOptions:")[0]
     file = tmp_path / "probes.yaml"
     file.write_text("\n".join(line[4:] for line in lines.splitlines()))
-    assert [entry.name for entry in probes.load(file, ("aks", "eks")).entries] == [
+    assert [entry.name for entry in probes_file.load(file, ("aks", "eks")).entries] == [
         "clouds",
         "backend",
         "database",
@@ -99,7 +101,7 @@ def test_run_sends_probes_and_prints_table(meshkit: Meshkit, probing: Probing) -
     assert result.code == 0, result.err
     expected = ProbeSpec("layers", "layers", ("aks",), ("eks",), every_s=0.1, expect=("p99<1s", "loss<5%"))
     assert probing.asked == [("run", (expected,))]
-    assert probing.paces == [runs.RunLength(count=3)]
+    assert probing.paces == [agent_runs.RunLength(count=3)]
     assert result.out.startswith("FROM  TO   SERVICE")
     assert "light in fiber" in result.out
 
@@ -113,7 +115,7 @@ def test_run_accepts_duration_and_rate(meshkit: Meshkit, probing: Probing) -> No
             (ProbeSpec("db.example:5432", "tcp", ("aks",), target={"host": "db.example", "port": 5432}, every_s=0.02),),
         )
     ]
-    assert probing.paces == [runs.RunLength(for_s=60.0)]
+    assert probing.paces == [agent_runs.RunLength(for_s=60.0)]
     assert json.loads(result.out)["federation"] == "mesh"
 
 
@@ -161,7 +163,7 @@ def test_watch_prints_lines_until_interrupted(meshkit: Meshkit, probing: Probing
     result = meshkit("probe", "watch", "aks", "eks")
     assert (result.code, result.err) == (0, "")
     assert len(result.out.splitlines()) == len(probing.answer.windows)
-    assert probing.paces == [runs.RunLength()]
+    assert probing.paces == [agent_runs.RunLength()]
     assert probing.asked[0][1][0].every_s == 1.0
 
 
@@ -212,7 +214,7 @@ def test_schedule_prints_plan_on_stderr(meshkit: Meshkit, probing: Probing, tmp_
         ["database", "tcp", "db.example:5432", "eks", "-", "5m", "CronJob", "-"],
     ]
     assert "aks: 4 series, 0.4 probes per second; eks: 5 series, 0.403 probes per second" in result.err
-    assert probing.asked == [("schedule", probes.load(file, ("aks", "eks")))]
+    assert probing.asked == [("schedule", probes_file.load(file, ("aks", "eks")))]
 
 
 def test_default_schedule_probes_all_layers(meshkit: Meshkit, probing: Probing) -> None:

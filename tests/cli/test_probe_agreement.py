@@ -16,19 +16,18 @@ import typer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.cli.probe import output
-from meshkit.cli.probe.options import Form
-from meshkit.probes.control.run_reports import create_report
+from meshkit.cli.probe import probe_output
+from meshkit.cli.probe.probe_options import Form
+from meshkit.probes.control.agent_runs import create_report
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.pod.agent_schedule import create_schedule
 from meshkit.probes.pod.live_results import LiveResults
-from meshkit.probes.pod.run import Collector
-from meshkit.probes.pod.schedule import create_schedule
+from meshkit.probes.pod.run_command import Collector
 from meshkit.probes.probe import Probe, group_expectations
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 NOW = time.time()
 DAY = 86400.0
@@ -82,7 +81,7 @@ def show(report: ProbeReport, form: Form) -> tuple[int, str, str]:
     code = 0
     with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
         try:
-            output.show(report, form, None)
+            probe_output.show(report, form, None)
         except typer.Exit as ended:
             code = ended.exit_code
     return code, out.getvalue(), err.getvalue()

@@ -11,7 +11,7 @@ from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet, MeshkitError
 from meshkit.mesh.federation import runner
 from meshkit.probes.bandwidth import transfers
-from meshkit.probes.bandwidth.results import Evidence, Latency, Limit, Measurement
+from meshkit.probes.bandwidth.bandwidth_report import Evidence, Latency, Limit, Measurement
 
 WRONG = {
     "aks aks": "needs two different clusters",

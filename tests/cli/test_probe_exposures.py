@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from cli import test_trace_exposures
-from meshkit.api.exposure_probes import entries, imports
+from meshkit.api import exposure_probes
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import (
     STANDARD_ZONE,
@@ -17,9 +17,8 @@ from meshkit.base.model.exposure import (
     list_shared_places,
 )
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import runs
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.temporary_agents import TemporaryAgents
+from meshkit.probes.control import agent_runs
+from meshkit.probes.plain.plain_agents import Agent, TemporaryAgents
 
 shop = test_trace_exposures.shop
 
@@ -38,7 +37,7 @@ def test_run_starts_in_a_namespace_that_may_call(shop, monkeypatch):
         return [], {}
 
     monkeypatch.setattr(TemporaryAgents, "start", lambda *_: Agent("temporary", "", {}, {}))
-    monkeypatch.setattr(runs, "collect_windows", collect)
+    monkeypatch.setattr(agent_runs, "collect_windows", collect)
     for words in ("aks/web eks/shop/api", "aks eks/api", "--to eks/shop/backend:8080", "aks aks/web/api"):
         shop.run(f"probe run {words}")
         assert sent.pop() == ("web", {"aks": "temporary"}, "aks to eks/shop/api: http", URL)
@@ -73,13 +72,13 @@ def test_export_needs_its_annotation(world):
     export = replace(export, zone=STANDARD_ZONE)
     federation = replace(world.context().federation, exports=(export,))
 
-    ((origin, found),) = imports.find(federation, [], "eks/shop/web:80").items()
+    ((origin, found),) = exposure_probes.find_imports(federation, [], "eks/shop/web:80").items()
 
     assert (str(origin), found.host) == ("aks/shop", "web.shop.svc.clusterset.local")
     assert found.has_address(f"{found.host}.", 80)
     assert not found.has_address("web.shop.svc", 80)
     with pytest.raises(UsageError) as caught:
-        entries.expand(lambda: federation, {"to": "eks/shop/web:80"})
+        exposure_probes.expand_entry(lambda: federation, {"to": "eks/shop/web:80"})
     assert caught.value.hint.endswith("serviceexport web meshkit.dev/allow-namespaces=ads,consul")
 
 
@@ -88,7 +87,7 @@ def test_probe_must_reach_one_port_of_the_application(world):
     federation = replace(world.context().federation, exposures=(exposure,))
 
     def expand(destination):
-        return entries.expand(lambda: federation, {"to": destination})
+        return exposure_probes.expand_entry(lambda: federation, {"to": destination})
 
     assert expand("eks/web:5432")["postgres"] == {"host": "web.shop.svc", "port": 5432}
     with pytest.raises(UsageError, match="ends at the calling proxy"):

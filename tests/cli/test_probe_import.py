@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from linux_only import require_programs
-from meshkit.probes.blackbox import relabeling, sections
-from meshkit.probes.specs import probes
+from meshkit.probes.blackbox import blackbox_files, scrape_targets
+from meshkit.probes.specs import probes_file
 
 CANARY = "zq7x9k2m4qzq7"
 MODULES = """\
@@ -65,7 +65,7 @@ def run(meshkit, job, *more, modules=MODULES):
     Path("prometheus.yml").write_text(JOB + job)
     result = meshkit("probe", "import", "blackbox.yml", "prometheus.yml", *more)
     Path("probes.yaml").write_text(result.out)
-    return result, {each.name: each for each in probes.load("probes.yaml", ["aks"]).entries} if result.out else {}
+    return result, {each.name: each for each in probes_file.load("probes.yaml", ["aks"]).entries} if result.out else {}
 
 
 def test_targets_keep_their_times_and_labels(meshkit):
@@ -219,12 +219,12 @@ def test_relabeling_equals_that_of_prometheus(seed):
     Path("prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
     command = ["promtool", "check", "service-discovery", "--timeout=1s", "prometheus.yml", "job"]
     found = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
-    (root,) = sections.read("prometheus.yml", sections.Remarks())
-    own = relabeling.read_rules(root["scrape_configs"].list_items()[0]["relabel_configs"])
+    (root,) = blackbox_files.read_documents("prometheus.yml", blackbox_files.Remarks())
+    own = scrape_targets.read_rules(root["scrape_configs"].list_items()[0]["relabel_configs"])
     assert len(found) == len(groups)
     found.sort(key=lambda each: each["discoveredLabels"]["__address__"])
     for group, each in zip(groups, found, strict=True):
         given = group["labels"] | {"__address__": group["targets"][0]}  # promtool 2.42 changes its discoveredLabels
-        labels = relabeling.apply(own, {name: value for name, value in given.items() if value})
+        labels = scrape_targets.apply_rules(own, {name: value for name, value in given.items() if value})
         expected = {name: value for name, value in (each["labels"] or {}).items() if name[-2:] in ("_a", "_c", *"abc")}
         assert (labels or {}) == expected | ({"__address__": given["__address__"]} if each["labels"] else {})

@@ -11,11 +11,11 @@ from contextlib import contextmanager
 import pytest
 
 from meshkit.api import plain_probes, probe_runs
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.probe_targets import targets
-from meshkit.probes.control import runs
-from meshkit.probes.specs.request import parse_pace
+from meshkit.mesh.federation.probe_targets import mesh_runs
+from meshkit.probes.control import agent_runs
+from meshkit.probes.specs.probe_request import parse_pace
 from probes import responders
 from probes.control.test_runs import plan
 
@@ -49,7 +49,7 @@ def check_report(code, out, err):
     assert code == 130, err
     assert "KeyboardInterrupt" not in err
     report = json.loads(out)
-    assert runs.INTERRUPTED in report["notes"]
+    assert agent_runs.INTERRUPTED in report["notes"]
     assert [each["sent"] > 0 for each in report["series"]] == [True]
     assert not report["missing"]
 
@@ -57,7 +57,7 @@ def check_report(code, out, err):
 @pytest.mark.usefixtures("ctrl_c")
 def test_run_in_federation_prints_results(meshkit, world, monkeypatch, port):
     runner.run(world.context())
-    monkeypatch.setattr(targets, "resolve_probes", lambda *_: plan(port, "aks"))
+    monkeypatch.setattr(mesh_runs, "resolve_probes", lambda *_: plan(port, "aks"))
     result = meshkit("probe", "run", *ENDLESS)
     check_report(result.code, result.out, result.err)
 

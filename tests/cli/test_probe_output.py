@@ -15,14 +15,13 @@ import typer
 
 from meshkit.api import probe_runs
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.cli.probe import output
-from meshkit.cli.probe.options import Form
+from meshkit.cli.probe import probe_output
+from meshkit.cli.probe.probe_options import Form
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
-from meshkit.report.probes import remarks
+from meshkit.probes.sample import Sample, Series
+from meshkit.report.probes import probe_remarks
 
 
 def outcome(*, missing: bool = False) -> ProbeReport:
@@ -41,7 +40,7 @@ LOSS = expect.parse("loss<1%, p50<1s")
 
 @pytest.mark.parametrize("form", get_args(Form))
 def test_every_format_contains_results(form: Form, capsys: pytest.CaptureFixture[str]) -> None:
-    output.show(outcome(), form, None)
+    probe_output.show(outcome(), form, None)
     printed = capsys.readouterr()
     assert printed.err == ""
     if form == "json":
@@ -63,7 +62,7 @@ def test_every_format_contains_results(form: Form, capsys: pytest.CaptureFixture
 @pytest.mark.parametrize("form", get_args(Form))
 def test_unmet_expectation_is_one_line_and_exits_with_1(form: Form, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(typer.Exit) as ended:
-        output.show(probe_runs.evaluate(outcome(), LOSS), form, None)
+        probe_output.show(probe_runs.evaluate(outcome(), LOSS), form, None)
     assert ended.value.exit_code == 1
     printed = capsys.readouterr()
     lines = (printed.out if form == "table" else printed.err).splitlines()
@@ -75,13 +74,13 @@ def test_unmet_expectation_is_one_line_and_exits_with_1(form: Form, capsys: pyte
 
 def test_unreachable_datacenter_exits_with_3(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(typer.Exit) as ended:
-        output.show(outcome(missing=True), "table", None)
+        probe_output.show(outcome(missing=True), "table", None)
     assert ended.value.exit_code == 3
     assert "✘ gke: no results: it does not answer" in capsys.readouterr().out
 
 
 def test_met_expectations_exit_with_0(capsys: pytest.CaptureFixture[str]) -> None:
-    output.show(probe_runs.evaluate(outcome(), expect.parse("loss<50%, p50<1s")), "table", None)
+    probe_output.show(probe_runs.evaluate(outcome(), expect.parse("loss<50%, p50<1s")), "table", None)
     assert capsys.readouterr().out.splitlines()[-1] == "2 expectations met"
 
 
@@ -92,15 +91,15 @@ def test_evaluate_keeps_existing_verdicts() -> None:
 
 def test_output_file_replaces_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     file = tmp_path / "report.html"
-    output.show(outcome(), "html", file)
+    probe_output.show(outcome(), "html", file)
     printed = capsys.readouterr()
     assert file.read_text().lower().startswith("<!doctype html>")
     assert (printed.out, printed.err) == ("", f"wrote {file}\n")
 
 
 def test_csv_on_stdout_equals_file(tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
-    output.show(outcome(), "csv", tmp_path / "probes.csv")
-    output.show(outcome(), "csv", None)
+    probe_output.show(outcome(), "csv", tmp_path / "probes.csv")
+    probe_output.show(outcome(), "csv", None)
     assert capsysbinary.readouterr().out == (tmp_path / "probes.csv").read_bytes()
 
 
@@ -114,23 +113,23 @@ def test_later_expectation_allows_failures() -> None:
 def test_csv_file_has_crlf_line_ends(tmp_path: Path) -> None:
     """Check that newlines are not converted twice (RFC 4180)."""
     file = tmp_path / "probes.csv"
-    output.show(outcome(), "csv", file)
+    probe_output.show(outcome(), "csv", file)
     assert file.read_bytes().count(b"\r\n") == file.read_bytes().count(b"\n") == 2
 
 
 @pytest.mark.parametrize("name", [".", "nowhere/report.html"], ids=["a folder", "a folder that is not there"])
 def test_check_file_refuses_unwritable_path(tmp_path: Path, name: str) -> None:
     with pytest.raises(UsageError, match="can't write") as caught:
-        output.check_file(tmp_path / name)
+        probe_output.check_file(tmp_path / name)
     assert caught.value.hint
-    output.check_file(tmp_path / "report.html")
-    output.check_file(None)
+    probe_output.check_file(tmp_path / "report.html")
+    probe_output.check_file(None)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_write_error_is_meshkit_error(tmp_path: Path) -> None:
     with pytest.raises(MeshkitError, match="Is a directory"):
-        output.show(outcome(), "json", tmp_path)
+        probe_output.show(outcome(), "json", tmp_path)
 
 
 @pytest.mark.parametrize("text", ["fast", "p99<", "loss<1ms", ""])
@@ -149,7 +148,7 @@ def test_conditions_of_repeated_options_are_combined() -> None:
 def test_empty_report_is_rendered_in_every_format() -> None:
     empty = replace(outcome(), windows=())
     for form in get_args(Form):
-        assert output.render(empty, cast("Form", form))
+        assert probe_output.render(empty, cast("Form", form))
 
 
 def test_consequences_of_broken_layer_are_not_listed() -> None:
@@ -161,7 +160,7 @@ def test_consequences_of_broken_layer_are_not_listed() -> None:
     other = Summary(Series("aks", "eks", "shop", "tcp"), 1_790_000_000.0, 1.0)
     other.add(Sample("refused", "nobody listens"))
     cut = ProbeReport("mesh", 1_790_000_000.0, 1_790_000_001.0, (*windows, other))
-    assert [line for line in remarks(cut) if line.startswith("✘")] == [
+    assert [line for line in probe_remarks(cut) if line.startswith("✘")] == [
         "✘ aks to eks/mesh-probe-eks: network: 1 of 1 timeout_connect: no answer",
         "✘ aks to eks/shop: tcp: 1 of 1 refused: nobody listens",
     ]

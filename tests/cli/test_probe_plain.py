@@ -13,7 +13,7 @@ from fakes.kubeconfig import write_kubeconfig
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.mesh.federation import runner
-from meshkit.probes.plain import load_balancers
+from meshkit.probes.plain import plain_routes
 
 Meshkit = Callable[..., Any]
 BOTH = "--context aks --context eks"
@@ -73,7 +73,7 @@ def test_invalid_input_creates_nothing(meshkit: Meshkit, world: FakeFederation, 
 def test_schedule_gets_public_load_balancers_only_by_choice(
     meshkit: Meshkit, monkeypatch: pytest.MonkeyPatch, options: str, kind: str
 ) -> None:
-    monkeypatch.setattr(load_balancers, "get_platform", lambda _: get_platform("aks"))
+    monkeypatch.setattr(plain_routes, "get_platform", lambda _: get_platform("aks"))
     result = meshkit(*f"probe schedule {BOTH} --dry-run {options}".split())
     assert f"aks, eks: the agent gets {kind} load balancer" in result.out + result.err
 

@@ -7,11 +7,10 @@ import sys
 
 import pytest
 
-from meshkit.cli.probe import screen
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.cli.probe import live_screen
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 BEGAN = 1_790_000_000.0
 EMPTY = ProbeReport("mesh", BEGAN, BEGAN, ())
@@ -45,7 +44,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Terminal:
 
 
 def test_log_has_one_line_per_window(capsys: pytest.CaptureFixture[str]) -> None:
-    with screen.open_view(EMPTY) as show:
+    with live_screen.open_view(EMPTY) as show:
         show([window()])
         show([window(1, ok=False)])
     lines = capsys.readouterr().out.splitlines()
@@ -56,7 +55,7 @@ def test_log_has_one_line_per_window(capsys: pytest.CaptureFixture[str]) -> None
 
 def test_terminal_restores_previous_screen(monkeypatch: pytest.MonkeyPatch) -> None:
     shown = terminal(monkeypatch)
-    with screen.open_view(EMPTY) as show:
+    with live_screen.open_view(EMPTY) as show:
         show([window()])
         show([window(1, ok=False)])
     text = shown.getvalue()
@@ -65,6 +64,6 @@ def test_terminal_restores_previous_screen(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_old_results_are_removed() -> None:
-    outcome = screen.add_windows(screen.add_windows(EMPTY, [window(0), window(200)]), [window(1000)])
+    outcome = live_screen.add_windows(live_screen.add_windows(EMPTY, [window(0), window(200)]), [window(1000)])
     assert [w.begin - BEGAN for w in outcome.windows] == [200, 1000]
     assert outcome.ended == BEGAN + 1001

@@ -17,7 +17,7 @@ from meshkit.base.errors import UnreachableError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation_state import LostNode
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
+from meshkit.diagnosis.health.exposure_checks import CHECKS as EXPOSURE_CHECKS
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS

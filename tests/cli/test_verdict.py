@@ -11,11 +11,11 @@ from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
 from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.health import catalog
+from meshkit.diagnosis.health import health_evaluator
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.mesh.checks.health_check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
-from meshkit.probes.pod.recent import COLUMNS
+from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.services.expose.pod.proxy_names import COUNTERS, NO_PODS, PROXY, REFUSED
 from meshkit.ui import live_overview
 from meshkit.ui.watchers import Intervals, Watcher
@@ -215,7 +215,7 @@ def test_reasons_of_probes_are_explained(meshkit):
 
 def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
     new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Problem("the fact is wrong", "aks")])
-    monkeypatch.setattr(catalog, "CHECKS", (*catalog.CHECKS, new))
+    monkeypatch.setattr(health_evaluator, "CHECKS", (*health_evaluator.CHECKS, new))
     exit_code, codes = read_verdicts(shop, world, tmp_path)
     assert (exit_code, codes[0]) == (1, "new")
 

@@ -18,7 +18,7 @@ from meshkit.base import errors
 from meshkit.base.compatibility import command_line, documents, metrics
 from meshkit.cli.app import app
 from meshkit.deploy import release, strategy
-from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
@@ -48,8 +48,8 @@ DOCUMENTS = {
     "federate --adopt": "report/plan_output.py",
     "intentions": "cli/intentions.py",
     "lab": "cli/lab.py",
-    "probe": "report/probes/json_report.py probes/probe_report.py:TargetStatus",
-    "probe schedule list": "report/probes/schedule.py",
+    "probe": "report/probes/probe_formats.py probes/probe_report.py:TargetStatus",
+    "probe schedule list": "report/probes/schedule_formats.py",
     "render": "cli/render.py",
     "rotate": "cli/rotate.py",
     "status": "report/status_output.py",
@@ -57,10 +57,10 @@ DOCUMENTS = {
     "traffic": "report/traffic_output.py",
     "upgrade": "report/upgrade_output.py",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",
-    "/health": "probes/pod/pages.py:health",
-    "/recent": "probes/pod/pages.py:recent probes/pod/recent.py:COLUMNS",
-    "/results": "probes/pod/pages.py:_results probes/evaluation/summary.py:as_json probes/series.py:Series",
-    "/view": "probes/pod/pages.py:view probes/pod/pages.py:VIEW_FIELDS",
+    "/health": "probes/pod/agent_pages.py:health",
+    "/recent": "probes/pod/agent_pages.py:recent probes/pod/recent_results.py:COLUMNS",
+    "/results": "probes/pod/agent_pages.py:_results probes/evaluation/probe_summary.py:as_json probes/sample.py:Series",
+    "/view": "probes/pod/agent_pages.py:view probes/pod/agent_pages.py:VIEW_FIELDS",
 }
 """The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
 
@@ -171,7 +171,7 @@ def _find_fields() -> Names:
     for name, file in EXAMPLES.items():
         example = json.loads((ROOT / "tests/golden" / file).read_text("utf-8"))
         yield f"json {name}", find_paths(documents.add_old_fields(name, example))
-    yield "csv probe", read_fields("report/probes/csv_report.py:COLUMNS")
+    yield "csv probe", read_fields("report/probes/probe_formats.py:COLUMNS")
 
 
 def find_paths(value: Any, path: str = "") -> Iterator[str]:
@@ -211,7 +211,7 @@ def find_agent_names() -> Names:
     yield "metrics", search("docs/reference/metrics.md", documented)
     for files in (agent, "meshkit/base/pod/pod_tasks.py"):
         yield "labels", search(files, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
-    yield "routes agent", search("meshkit/probes/pod/pages.py", r'"(/[a-z]+)": ')
+    yield "routes agent", search("meshkit/probes/pod/agent_pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
 
 

@@ -11,8 +11,8 @@ from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import DNS_SERVICE
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.sample import Series
 
 COREFILE = ".:53 {\n    errors\n    kubernetes cluster.local\n    forward . /etc/resolv.conf\n    reload\n}\n"
 USERS_ADDRESS = "10.43.0.53"

@@ -8,7 +8,7 @@ from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import deleted_data
-from meshkit.probes.control import schedules
+from meshkit.probes.control import schedule_release
 
 
 class Everything(Approvals):
@@ -26,5 +26,5 @@ def for_removal(context: Context, datacenters: Sequence[Datacenter] = ()) -> Con
 
 def for_schedule(context: Context) -> Context:
     """Approve the plan for the removal of the schedule, and return the context."""
-    context.approvals.add(schedules.list_deletions(context))
+    context.approvals.add(schedule_release.list_deletions(context))
     return context

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from macos import simulation
-from meshkit.probes.control.local_limits import ACCURACY
+from meshkit.probes.control.run_warnings import ACCURACY
 from probes import responders
 
 IMPORT_ALL = """

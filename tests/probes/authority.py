@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from meshkit.probes.transport.identity import MeshCertificate
+from meshkit.probes.transport.tls_contexts import MeshCertificate
 
 HOUR = timedelta(hours=1)
 

@@ -8,8 +8,7 @@ from typing import Any
 
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, create_target, parse_probe
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 SERIES = Series("local", "there", "service", "test")

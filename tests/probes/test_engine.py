@@ -12,15 +12,13 @@ from typing import Any, ClassVar
 import pytest
 
 from meshkit.probes import engine
-from meshkit.probes.control.runs import RunLength
+from meshkit.probes.control.agent_runs import RunLength
 from meshkit.probes.engine import LATE_LIMIT_S, STARTS_PER_TURN, Engine, get_offset_s
 from meshkit.probes.probe import Probe, create_target
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import handshake_budget
-from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
-from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.probe_loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.transport.probe_resources import ProbeResources, Servers
 from meshkit.probes.transport.secret_values import SecretValues
-from meshkit.probes.transport.servers import Servers
 from probes.once import SERIES
 
 
@@ -183,7 +181,7 @@ def test_rate_of_tls_probes_follows_their_cost_and_not_their_latency(run, handsh
     last_second = run.world.time() + 9
     run.engine().run(create_https_probes(1000), for_s=10)
     started = sum(at > last_second for at in run.world.starts)
-    assert started * handshake_s == pytest.approx(handshake_budget.SHARE, rel=0.1)
+    assert started * handshake_s == pytest.approx(engine.HANDSHAKE_SHARE, rel=0.1)
     assert run.skipped > 0
 
 

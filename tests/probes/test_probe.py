@@ -8,7 +8,7 @@ import pytest
 
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe, parse_probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 PROBE = Probe("p", Series("aks", "eks", "web", "network"), TcpTarget("10.0.0.1", 443), 5.0, 2.0, ("p99<120ms",))
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes import target_status
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes import probe_report
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import TargetStatus
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 
 def seen(source: str, *, ok: int = 0, failed: int = 0, late: int = 0, skipped: int = 0) -> Summary:
@@ -50,14 +50,14 @@ def unable(source: str) -> Summary:
     ],
 )
 def test_target_status_follows_healthy_agents(views: list[Summary], state: str, sources: tuple[str, ...]) -> None:
-    assert target_status.evaluate(views, target_status.find_unhealthy_agents(views)) == (
+    assert probe_report.evaluate_targets(views, probe_report.find_unhealthy_agents(views)) == (
         TargetStatus("eks", "web", "mesh", state, sources),
     )  # type: ignore[arg-type]
 
 
 def test_each_target_has_its_own_status() -> None:
     other = Summary(Series("aks", "eks", "db", "mesh"), 0.0, 60.0, {"refused": 3})
-    found = target_status.evaluate([seen("aks", ok=3), seen("gke", ok=3), other], {})
+    found = probe_report.evaluate_targets([seen("aks", ok=3), seen("gke", ok=3), other], {})
     assert [(j.service, j.state) for j in found] == [("db", "unknown"), ("web", "up")]
 
 
@@ -72,15 +72,15 @@ def test_each_target_has_its_own_status() -> None:
     ],
 )
 def test_agent_with_late_probes_is_unhealthy(view: Summary, unhealthy: bool) -> None:  # noqa: FBT001
-    assert ("aks" in target_status.find_unhealthy_agents([view])) is unhealthy
+    assert ("aks" in probe_report.find_unhealthy_agents([view])) is unhealthy
 
 
 def test_unhealthy_agents_are_listed_with_numbers() -> None:
-    assert target_status.find_unhealthy_agents([seen("aks", ok=4, late=3, skipped=2)]) == {
+    assert probe_report.find_unhealthy_agents([seen("aks", ok=4, late=3, skipped=2)]) == {
         "aks": "3 of 6 probes started late, 2 skipped"
     }
 
 
 def test_no_target_status_when_all_agents_are_unhealthy() -> None:
     views = [seen("aks", failed=9, late=9), seen("gke", ok=9, late=9)]
-    assert target_status.evaluate(views, target_status.find_unhealthy_agents(views)) == ()
+    assert probe_report.evaluate_targets(views, probe_report.find_unhealthy_agents(views)) == ()

@@ -7,13 +7,12 @@ import random
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from meshkit.probes import target_status
+from meshkit.probes import probe_report
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.probe_report import ProbeReport, TargetStatus
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 BEGAN = 1_790_000_000.0
 WINDOW_S = 60.0
@@ -53,7 +52,7 @@ def create_report(  # noqa: PLR0913 - tests vary each of these
         for window in _windows((source, destination, layer), windows, each, faults or {}, late=source in late)
     )
     whole = merge_summaries(made)
-    sick = target_status.find_unhealthy_agents(whole.values())
+    sick = probe_report.find_unhealthy_agents(whole.values())
     judged = expect.parse(conditions)
     return ProbeReport(
         "mesh",
@@ -61,7 +60,7 @@ def create_report(  # noqa: PLR0913 - tests vary each of these
         BEGAN + windows * WINDOW_S,
         made,
         tuple(verdict for summary in whole.values() for verdict in expect.evaluate(summary, judged)),
-        target_status.evaluate(whole.values(), sick),
+        probe_report.evaluate_targets(whole.values(), sick),
         sick,
         missing or {},
         {pair: distance_s(*pair) * 0.6 for pair in pairs if "local" not in pair},

@@ -10,10 +10,10 @@ from xml.etree import ElementTree as ET
 import pytest
 from bench.simulated_nodes import Network, break_node, create_nodes
 
-from meshkit.probes.nodes.inventory import Node
 from meshkit.probes.nodes.node_report import create_report
+from meshkit.probes.nodes.node_results import Node
 from meshkit.report.html.node_page import as_html
-from meshkit.report.probes import nodes as report
+from meshkit.report.probes import node_formats
 
 TEXT = "aks-2 can't reach other nodes, cluster DNS, eks and gke; the other 29 nodes can"
 WINDOWS = Node("<windows>", "a", untested="not_linux")
@@ -30,7 +30,7 @@ def broken():
 
 
 def test_text_has_the_worst_rows_and_the_culprit(broken):
-    lines = report.as_text(broken).splitlines()
+    lines = node_formats.as_text(broken).splitlines()
     assert lines[1].split() == ["aks-2", "c", "down", "down", "down", "down"]
     assert lines[13:] == [
         "18 more nodes; to list all, use --output csv",
@@ -39,11 +39,11 @@ def test_text_has_the_worst_rows_and_the_culprit(broken):
         "  the connection attempt timed out",
         "~ aks: not tested: <windows>: the agent needs Linux",
     ]
-    assert len(report.as_text(broken, details=True).splitlines()) == 35
+    assert len(node_formats.as_text(broken, details=True).splitlines()) == 35
 
 
 def test_zones_form_a_matrix():
-    head, *rows = report.as_text(create_report([measure(0.0)], "zone")).splitlines()
+    head, *rows = node_formats.as_text(create_report([measure(0.0)], "zone")).splitlines()
     assert " ".join(head.split()) == "ZONE OF AKS ZONE A ZONE B ZONE C CLUSTER DNS EKS GKE"
     assert (sorted(row[0] for row in rows[:3]), rows[-1]) == (
         list("abc"),
@@ -52,11 +52,11 @@ def test_zones_form_a_matrix():
 
 
 def test_other_formats_contain_the_fault(broken):
-    data = json.loads(json.dumps(report.as_json(broken)))
+    data = json.loads(json.dumps(node_formats.as_json(broken)))
     assert (data["succeeded"], data["complete"], [fault["text"] for fault in data["faults"]]) == (False, True, [TEXT])
-    suite = ET.fromstring(report.as_junit(broken))[0]  # noqa: S314 - meshkit's own output
+    suite = ET.fromstring(node_formats.as_junit(broken))[0]  # noqa: S314 - meshkit's own output
     assert [suite.get(name) for name in ("tests", "failures", "skipped")] == ["31", "1", "1"]
-    rows = list(csv.DictReader(report.as_csv(broken).splitlines()))
+    rows = list(csv.DictReader(node_formats.as_csv(broken).splitlines()))
     assert (len(rows), {row["name"] for row in rows if row["loss"] == "1"}) == (120, {"aks-2"})
     assert "the other 29 nodes can" in as_html(broken)
     assert "<windows>" not in as_html(broken)
@@ -82,19 +82,19 @@ def test_expectations_decide_instead_of_faults(by):
 )
 def test_formats_agree(by, loss, conditions, succeeded):
     outcome = create_report([measure(loss)], by, conditions)
-    assert outcome.succeeded == report.as_json(outcome)["succeeded"] == succeeded
-    assert ("✘" not in report.as_text(outcome)) == succeeded
+    assert outcome.succeeded == node_formats.as_json(outcome)["succeeded"] == succeeded
+    assert ("✘" not in node_formats.as_text(outcome)) == succeeded
     assert ("✘" not in as_html(outcome).partition("<body")[2]) == succeeded
-    assert ("<failure" not in report.as_junit(outcome)) == succeeded
-    assert all(not row["unmet"] for row in csv.DictReader(report.as_csv(outcome).splitlines())) == succeeded
+    assert ("<failure" not in node_formats.as_junit(outcome)) == succeeded
+    assert all(not row["unmet"] for row in csv.DictReader(node_formats.as_csv(outcome).splitlines())) == succeeded
 
 
 def test_peers_of_a_broken_node_meet_expectations():
-    lines = list(report.describe_unmet(create_report([measure(1.0)], "node", ["loss<10%"])))
+    lines = list(node_formats.describe_unmet(create_report([measure(1.0)], "node", ["loss<10%"])))
     assert [line.split()[:3] for line in lines] == [["aks:", "aks-2", "to"]] * 4
 
 
 def test_lost_zone_is_named_and_makes_the_result_incomplete():
     outcome = create_report([measure(0.0, *(Node(name, "d", untested="not_ready") for name in "xy"))])
     assert (outcome.has_failures, outcome.succeeded) == (False, False)
-    assert report.as_text(outcome).endswith("? aks: not tested: x and y (all of zone d): the node is not ready")
+    assert node_formats.as_text(outcome).endswith("? aks: not tested: x and y (all of zone d): the node is not ready")

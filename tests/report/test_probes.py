@@ -15,14 +15,13 @@ from hypothesis import strategies as st
 from rich.console import Console
 
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.layers import GATEWAY, MESH, NETWORK, RPC
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.connection_layers import GATEWAY, MESH, NETWORK, RPC
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport, TargetStatus
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.report import formatting, probes
 from meshkit.report.html.probe_page import as_html
-from meshkit.report.probes.csv_report import COLUMNS, FORMULA
+from meshkit.report.probes.probe_formats import CSV_COLUMNS, FORMULA
 from report.probe_reports import BEGAN, NAMES, TROUBLES, create_report, report_with_refusal, report_with_text
 
 EMPTY = ProbeReport("mesh", BEGAN, BEGAN, ())
@@ -161,8 +160,8 @@ def test_junit_is_well_formed(text: str) -> None:
 def test_csv_has_no_formulas(text: str) -> None:
     written = probes.as_csv(report_with_text(text))
     heading, *rows = csv.reader(io.StringIO(written, newline=""), strict=True)
-    assert tuple(heading) == COLUMNS
-    assert [len(row) for row in rows] == [len(COLUMNS)] * 2  # the series, and the missing datacenter
+    assert tuple(heading) == CSV_COLUMNS
+    assert [len(row) for row in rows] == [len(CSV_COLUMNS)] * 2  # the series, and the missing datacenter
     assert not any(cell.startswith(FORMULA) for row in rows for cell in row)
     assert written.count("\n") == written.count("\r\n") == 3
 

@@ -21,13 +21,13 @@ from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.state.state_directory import State, root
 from meshkit.mesh.federation.state.state_files import UNSTORED_CONSUL
-from meshkit.probes.control import agent_program, results, schedules
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod import config, schedule
-from meshkit.probes.pod.chunks import read_results
-from meshkit.probes.pod.history import History
-from meshkit.probes.series import Series
-from meshkit.probes.specs import probes
+from meshkit.probes.control import agent_program, schedule_release, scheduled_results
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod import agent_config, agent_schedule
+from meshkit.probes.pod.result_chunks import read_results
+from meshkit.probes.pod.result_store import History
+from meshkit.probes.sample import Series
+from meshkit.probes.specs import probes_file
 from released import COMMITS, Release, extract
 
 pytestmark = needs_linux("the code of released commits")
@@ -118,14 +118,14 @@ def test_federation_keeps_its_consul(mesh: FakeFederation, written: Written) -> 
 
 
 def test_schedule_is_read_whole(mesh: FakeFederation) -> None:
-    found = schedules.read_schedules(mesh.context())["aks"]
+    found = schedule_release.read_schedules(mesh.context())["aks"]
     assert [(e.name, e.kind, e.layers, e.every_s, e.expect) for e in found.wanted] == [
         (e.name, e.kind, e.layers, e.every_s, e.expect)
-        for e in probes.load(HERE / "probes.yaml", ["aks", "eks"]).entries
+        for e in probes_file.load(HERE / "probes.yaml", ["aks", "eks"]).entries
     ]
     item = mesh.clusters["aks"].get(Ref("ConfigMap", "mesh-probe-schedule", "consul"))
     assert item
-    parsed = schedule.parse(item["data"]["probes.json"])
+    parsed = agent_schedule.parse(item["data"]["probes.json"])
     assert parsed.rejected == {}
     assert {series.probe for series in parsed.series} == {"network", "gateway", "rpc", "mesh", "http"}
 
@@ -134,14 +134,14 @@ def test_new_cron_jobs_find_their_program_before_the_agent_is_upgraded(mesh: Fak
     runner.run(mesh.next_run())
     archive = Ref("ConfigMap", agent_program.get_archive_name(), "consul")
     mesh.clusters["aks"].remove(archive)
-    mesh_schedules.deploy_schedule(mesh.context(), probes.load(HERE / "probes.yaml", ["aks", "eks"]))
+    mesh_schedules.deploy_schedule(mesh.context(), probes_file.load(HERE / "probes.yaml", ["aks", "eks"]))
     assert mesh.clusters["aks"].get(archive)
 
 
 def test_agent_keeps_all_results_and_adds_new_ones(written: Written) -> None:
     api: Any = Api(written.results)
     assert sum(name.removeprefix("mesh-probe-results-").isdecimal() for name in api.items) > 1
-    settings = config.ConfigMapSource("consul", segment_bytes=8192)
+    settings = agent_config.ConfigMapSource("consul", segment_bytes=8192)
     for restart in range(3):
         history = History(settings, api)
         history.flush()
@@ -159,7 +159,7 @@ def test_command_line_reads_results_of_agents_and_jobs(mesh: FakeFederation, wri
     ring = [item for name, item in written.results.items() if name.removeprefix("mesh-probe-results-").isdecimal()]
     body = json.dumps({"windows": [window for item in ring for window in read_results(item).summaries]})
     mesh.clusters["aks"].answer = lambda *_: (200, body)
-    report = results.collect_results(mesh.context(), "mesh", 86400.0)
+    report = scheduled_results.collect_results(mesh.context(), "mesh", 86400.0)
     assert {series.probe: one.sent for series, one in report.summaries.items()} == {
         "network": 5 * MINUTES,
         "nightly": 5,
@@ -171,8 +171,8 @@ def test_release_accepts_current_state_and_requests(written: Written) -> None:
     mesh = FakeFederation()
     mesh.federation = replace(mesh.federation, default_consul=UNSTORED_CONSUL)
     runner.run(mesh.context())
-    mesh_schedules.deploy_schedule(mesh.context(), probes.load(HERE / "probes.yaml", ["aks", "eks"]))
-    sent = [probe.as_json() for probe in schedules.read_schedules(mesh.context())["aks"].probes]
+    mesh_schedules.deploy_schedule(mesh.context(), probes_file.load(HERE / "probes.yaml", ["aks", "eks"]))
+    sent = [probe.as_json() for probe in schedule_release.read_schedules(mesh.context())["aks"].probes]
     assert int(written.release.python(READ_CURRENT_DATA, json.dumps({"probes": sent}))) == len(sent)
 
 

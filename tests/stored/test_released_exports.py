@@ -14,8 +14,8 @@ from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import FUTURE_CERTS
 from meshkit.mesh.federation.state.state_directory import root
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.records import Records
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import Records
 from released import COMMITS, extract
 
 pytestmark = needs_linux("the code of released commits")

@@ -22,19 +22,19 @@ from meshkit.mesh.federation import runner, shared_state
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.probes.control import schedules
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod import config
-from meshkit.probes.pod.chunks import create_chunk, create_config_map
-from meshkit.probes.pod.job import append_results
-from meshkit.probes.pod.schedule import ScheduleSource
-from meshkit.probes.pod.store import LABELS, SEGMENT, Store
+from meshkit.probes.control import schedule_release
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod import agent_config
+from meshkit.probes.pod.agent_schedule import ScheduleSource
+from meshkit.probes.pod.job_command import append_results
+from meshkit.probes.pod.result_chunks import create_chunk, create_config_map
+from meshkit.probes.pod.result_store import LABELS, SEGMENT, Store
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 CANARY = "canary-7d1e"
 NEWER = {"metadata": {"annotations": {formats.ANNOTATION: "2"}}}
-SETTINGS = config.ConfigMapSource("consul", segments=3, segment_bytes=400)
+SETTINGS = agent_config.ConfigMapSource("consul", segments=3, segment_bytes=400)
 
 
 class Api:
@@ -134,7 +134,7 @@ def test_agent_notices_emptied_config_map(monkeypatch: pytest.MonkeyPatch) -> No
     api = Api(segment(0, 0, b"text"))
     store = start(api)
     del api.items["mesh-probe-results-0"]["binaryData"]
-    monkeypatch.setattr("meshkit.probes.pod.store.RELOAD_S", 0.0)
+    monkeypatch.setattr("meshkit.probes.pod.result_store.RELOAD_S", 0.0)
     store.flush()
     assert store.unreadable == {}
 
@@ -193,7 +193,7 @@ def test_newer_schedule_is_refused(mesh: FakeFederation, tmp_path: Path) -> None
     mesh.clusters["eks"].patch(ref, {"metadata": {"annotations": {"meshkit.dev/format": "3"}}})
     api: Any = Api(mesh.clusters["eks"].get(ref) or {})
     for use in (
-        lambda: schedules.read_schedules(mesh.context()),
+        lambda: schedule_release.read_schedules(mesh.context()),
         lambda: mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("other")])),
         ScheduleSource(api, ref.name, tmp_path).read,
     ):
@@ -229,10 +229,10 @@ def test_agent_configuration_has_version(tmp_path: Path) -> None:
     file = tmp_path / "job.json"
     old = {"source": "aks", "federation": "mesh", "probes": [], "count": 3, "kubernetes": {"namespace": "consul"}}
     file.write_text(json.dumps(old))
-    assert config.load_config(file, config.JobConfig).count == 3
+    assert agent_config.load_config(file, agent_config.JobConfig).count == 3
     file.write_text(json.dumps({"format": 2}))
     with pytest.raises(formats.NewerVersionError, match="agent configuration format 2"):
-        config.load_config(file, config.JobConfig)
+        agent_config.load_config(file, agent_config.JobConfig)
 
 
 @pytest.mark.parametrize(

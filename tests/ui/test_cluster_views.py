@@ -9,11 +9,11 @@ from bench.simulated_nodes import Network, break_node, create_nodes
 from fakes.federation import FakeFederation
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
-from meshkit.diagnosis.health.paths import AgentResults, Measurement
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.outages.records import Records
-from meshkit.probes.outages.windows import estimate
-from meshkit.probes.series import Series
+from meshkit.diagnosis.health.path_results import AgentResults, Measurement
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.episode_detection import estimate_episodes
+from meshkit.probes.outages.outage_records import Records
+from meshkit.probes.sample import Series
 from meshkit.ui.cluster_readers import NodeReader
 from meshkit.ui.event_history import list_events
 from meshkit.ui.live_overview import create_overview
@@ -78,7 +78,7 @@ def create_overview_with(failing):
         "prod",
         state=Part(DatacenterState("prod", "prod", primary=False), NOW),
         results=Part(AgentResults({}, others={WEB: last}), NOW),
-        outages=Part(Records(estimate(windows, {}, {}, NOW)), NOW),
+        outages=Part(Records(estimate_episodes(windows, {}, {}, NOW)), NOW),
         targets=Part({WEB: History.create(windows)}, NOW),
     )
     return create_overview(world)

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.ui.live_overview import create_overview
 from meshkit.ui.views.overview_view import verdict
 from meshkit.ui.views.traffic_map import Layout, assign_lanes, create_map

@@ -10,7 +10,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.mesh.federation import runner
-from meshkit.probes.pod.recent import COLUMNS
+from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.ui import live_overview, watchers
 from meshkit.ui.live_overview import as_json, create_overview
 from meshkit.ui.live_pages import LivePages

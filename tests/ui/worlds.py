@@ -19,18 +19,18 @@ from meshkit.base.model.federation_state import (
     GatewayState,
     ServerState,
 )
-from meshkit.diagnosis.health.paths import AgentResults, evaluate_paths
+from meshkit.diagnosis.health.path_results import AgentResults, evaluate_paths
 from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.mesh.consul.consul_names import CA, SERVER_CERT, probe_service
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.outages.records import Episode, Records
-from meshkit.probes.pod.recent import COLUMNS
+from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.outage_records import Episode, Records
+from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.ui.background_jobs import Actions
 from meshkit.ui.event_history import Event
 from meshkit.ui.live_overview import MAX_DATACENTERS, choose_destinations

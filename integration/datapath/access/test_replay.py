@@ -10,7 +10,7 @@ from datapath.mesh import CALLER, Mesh
 
 from meshkit.base.errors import UnreachableError
 from meshkit.clusters.backends.consul_client import ConsulClient
-from meshkit.probes.pod import config, mesh_certificate
+from meshkit.probes.pod import agent_config, mesh_certificate
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod import cached_values
 from meshkit.services.expose.pod.consul_tasks import ConsulReader
@@ -106,7 +106,7 @@ def test_proxy_admits_no_denied_caller_while_primary_replays(tmp_path, primary, 
 
 def test_first_answers_during_replay_are_current(primary, tmp_path):
     reader = Reader(primary, primary.create_credentials("shop", primary))
-    source = config.CertificateSource(
+    source = agent_config.CertificateSource(
         server=f"https://{primary.address}",
         server_name="server.aks.consul",
         ca=str(primary.ca_file),

@@ -26,8 +26,8 @@ from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.mesh_request import Pair
 from meshkit.mesh.federation.mesh_yaml import build
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.probes.control import schedules
-from meshkit.probes.specs import probes
+from meshkit.probes.control import schedule_release
+from meshkit.probes.specs import probes_file
 
 FEDERATION = "meshkit-demo"
 """Name of the demo's own federation. The lab's cluster registry stores it as the creator of the demo's clusters."""
@@ -84,8 +84,8 @@ def _run(caller: Caller, names: Sequence[str], port: int) -> list[str]:
 
 def _needs_schedule(context: Context) -> bool:
     """Return whether a cluster lacks the default schedule, and no cluster has another schedule."""
-    found = context.each(partial(schedules.read_schedule, context)).values()
-    return not all(found) and all(each.wanted == (probes.DEFAULT,) for each in found if each)
+    found = context.each(partial(schedule_release.read_schedule, context)).values()
+    return not all(found) and all(each.wanted == (probes_file.DEFAULT,) for each in found if each)
 
 
 def _skip_questions(caller: Caller) -> Caller:

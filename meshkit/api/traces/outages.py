@@ -15,13 +15,12 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import agent_reader, outage_records
-from meshkit.probes.evaluation.layers import LAYERS, NETWORK
-from meshkit.probes.outages import texts
-from meshkit.probes.outages.addresses import get_namespace, is_service
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.records import AVOIDED_PODS, Episode, Records
-from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
+from meshkit.probes.control import agent_reader, scheduled_results
+from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
+from meshkit.probes.outages import outage_texts
+from meshkit.probes.outages.outage_grouping import find_outages, get_namespace, is_service
+from meshkit.probes.outages.outage_records import AVOIDED_PODS, Episode, Records
+from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
 
 PERIOD_S = 86_400.0
 MAX_OUTAGES = 3
@@ -105,7 +104,7 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
 
     def read(cluster: Cluster) -> Records:
         ask = partial(agent_reader.read_page, session, cluster)
-        return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
+        return scheduled_results.ask_for_records(cluster, ask, since=time.time() - PERIOD_S).records
 
     lookups = {each.name: partial(agent_reader.read_schedule_map, session, each) for each in clusters}
     config_maps, failed = call_all(lookups, TIMEOUT_S)
@@ -120,7 +119,7 @@ def _describe(records: Records, is_on_path: IsOnPath, *, has_mesh: bool) -> dict
     """Return the line and the start of each outage on a path."""
     now = time.time()
     outages = [each for each in find_outages(records, now - PERIOD_S) if any(map(is_on_path, each.all_episodes))]
-    return {texts.describe(each, now, has_mesh=has_mesh): each.began for each in outages}
+    return {outage_texts.describe(each, now, has_mesh=has_mesh): each.began for each in outages}
 
 
 def _list_newest(starts: Mapping[str, float]) -> tuple[str, ...]:

@@ -9,11 +9,11 @@ import typer
 
 from meshkit.cli import completion, console, exit_codes
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions
 from meshkit.cli.shared_options import Output
 
 if TYPE_CHECKING:
-    from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
 
 EXPECT = (
     "Conditions for each direction, such as 'rate>100mbit, single>20mbit, p99<150ms'. If a condition isn't met, the "
@@ -67,7 +67,7 @@ def bandwidth(
       meshkit probe bandwidth aks eks --expect 'rate>100mbit, p99<150ms' --yes --output json
     """
     from meshkit.api.bandwidth import BandwidthRun, measure_mesh, measure_plain
-    from meshkit.probes.bandwidth.settings import parse_settings
+    from meshkit.probes.bandwidth.bandwidth_settings import parse_settings
 
     settings = parse_settings(source, destination, expect=expect or (), **vars(load))
     run = BandwidthRun(settings, price or (), price_file, dry_run=dry_run)

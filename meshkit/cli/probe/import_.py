@@ -40,18 +40,20 @@ def import_(
       kubectl get probes --all-namespaces -o yaml | meshkit probe import blackbox.yml - > probes.yaml
     """
     from meshkit.api import probe_imports
-    from meshkit.report.probes import imports as report
+    from meshkit.report.probes import import_summary
 
     result = probe_imports.import_probes(files, secrets)
     if output == "json":
-        console.print_json(report.as_json(result))
+        console.print_json(import_summary.as_json(result))
     else:
         console.print_text(result.text, newline=False)
-        for line in report.list_omissions(result):
+        for line in import_summary.list_omissions(result):
             typer.echo(line, err=True)
-        for line in report.list_notes(result):
+        for line in import_summary.list_notes(result):
             console.say(line)
-        for line in report.describe_secret(result):  # the filter would take the path after password= for a secret
+        for line in import_summary.describe_secret(
+            result
+        ):  # the filter would take the path after password= for a secret
             typer.echo(line, file=output_filter.unfiltered(sys.stderr))
-        console.say(report.summarize(result))
+        console.say(import_summary.summarize(result))
     exit_codes.exit_unless_healthy(has_failed=bool(result.omissions))

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe import nodes
-from meshkit.cli.probe.options import DatacenterOptions, Details, PaceOptions, ReportOptions
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions, DatacenterOptions, Details, PaceOptions, ReportOptions
 
 
 def matrix(
@@ -42,10 +41,10 @@ def matrix(
     """
     from meshkit.api import plain_probes
     from meshkit.api.node_probes import NodeRun
-    from meshkit.cli.probe import output
-    from meshkit.probes.specs.request import ProbeRequest, parse_pace
+    from meshkit.cli.probe import probe_output
+    from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
-    output.check_file(report.file)
+    probe_output.check_file(report.file)
     wanted = ProbeRequest(pairs.sources, pairs.destinations)
     if by:
         run = NodeRun(wanted, parse_pace(from_nodes=True, **vars(pace)), by, report.expect)
@@ -57,4 +56,4 @@ def matrix(
     else:
         outcome = clusters.mesh().probe_matrix(pairs.sources, pairs.destinations, expect=report.expect, **vars(pace))
     has_cells = bool(outcome.links)
-    output.show(outcome, report.output, report.file, matrix=has_cells, details=details or not has_cells)
+    probe_output.show(outcome, report.output, report.file, matrix=has_cells, details=details or not has_cells)

@@ -9,8 +9,7 @@ import typer
 
 from meshkit.cli import console, exit_codes
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe.options import Form, ReportOptions
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions, Form, ReportOptions
 
 if TYPE_CHECKING:
     from meshkit.api.node_probes import NodeRun
@@ -41,12 +40,12 @@ def probe(run: NodeRun, clusters: AnyClusters, agents: AgentOptions) -> NodeRepo
 
 def show(outcome: NodeReport, report: ReportOptions, *, details: bool = False) -> None:
     """Print or write the report. Exit with code 1 after failures, and with code 3 if results are missing."""
-    from meshkit.cli.probe import output
-    from meshkit.report.probes import nodes
+    from meshkit.cli.probe import probe_output
+    from meshkit.report.probes import node_formats
 
-    output.write(_render(outcome, report.output, details=details), report.file)
+    probe_output.write(_render(outcome, report.output, details=details), report.file)
     if report.output != "table" or report.file is not None:
-        for line in nodes.list_remarks(outcome):
+        for line in node_formats.list_remarks(outcome):
             if line.startswith(("✘", "?")):
                 console.say(line)
     exit_codes.exit_unless_healthy(
@@ -56,10 +55,10 @@ def show(outcome: NodeReport, report: ReportOptions, *, details: bool = False) -
 
 def _render(outcome: NodeReport, form: Form, *, details: bool) -> str:
     from meshkit.report.html.node_page import as_html
-    from meshkit.report.probes import nodes
+    from meshkit.report.probes import node_formats
 
     if form == "json":
-        return json.dumps(nodes.as_json(outcome), indent=2, ensure_ascii=False)
+        return json.dumps(node_formats.as_json(outcome), indent=2, ensure_ascii=False)
     if form == "table":
-        return nodes.as_text(outcome, details=details)
-    return {"junit": nodes.as_junit, "csv": nodes.as_csv, "html": as_html}[form](outcome)
+        return node_formats.as_text(outcome, details=details)
+    return {"junit": node_formats.as_junit, "csv": node_formats.as_csv, "html": as_html}[form](outcome)

@@ -11,7 +11,7 @@ from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe import nodes
-from meshkit.cli.probe.options import Details, ReportOptions
+from meshkit.cli.probe.probe_options import Details, ReportOptions
 
 SINCE = "24h"
 
@@ -54,10 +54,10 @@ def results(
       meshkit probe results --since 1h --expect 'p99<120ms, loss<0.1%' --output junit
     """
     from meshkit.api import node_probes, plain_schedules, probe_runs
-    from meshkit.cli.probe import output
+    from meshkit.cli.probe import probe_output
     from meshkit.probes.evaluation.slo import parse_objective
 
-    output.check_file(report.file)
+    probe_output.check_file(report.file)
     percent = parse_objective(slo)
     if by and (since != SINCE or slo):
         hint = "remove --since and --slo. Prometheus can keep the history of the nodes' metrics"
@@ -74,4 +74,4 @@ def results(
     else:
         outcome = clusters.mesh().probe_results(since=since, expect=report.expect)
     outcome = probe_runs.evaluate_objective(outcome, percent)
-    output.show(outcome, report.output, report.file, details=details or percent is None)
+    probe_output.show(outcome, report.output, report.file, details=details or percent is None)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe import nodes
-from meshkit.cli.probe.options import PaceOptions, ReportOptions, Selection
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions, PaceOptions, ReportOptions, Selection
 
 
 def run(
@@ -55,20 +54,20 @@ def run(
     """
     from meshkit.api import plain_probes
     from meshkit.api.node_probes import NodeRun
-    from meshkit.cli.probe import output
-    from meshkit.probes.specs.request import ProbeRequest, parse_pace
+    from meshkit.cli.probe import probe_output
+    from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
 
-    output.check_file(report.file)
+    probe_output.check_file(report.file)
     wanted = ProbeRequest(*selection.ends, **selection.settings)
     timing = parse_pace(selection.mechanism, from_nodes=bool(by), **vars(pace))
     if by:
         nodes.show(nodes.probe(NodeRun(wanted, timing, by, report.expect), clusters, agents), report)
         return
-    with output.show_if_interrupted(report.output, report.file):
+    with probe_output.show_if_interrupted(report.output, report.file):
         if plain := agents.find_run(clusters, wanted, timing, report.expect):
             with agents.attend() as caller:
                 outcome = plain_probes.probe(caller, plain)
         else:
             options = selection.settings | vars(pace)
             outcome = clusters.mesh().probe(wanted.sources, wanted.destinations, expect=report.expect, **options)
-    output.show(outcome, report.output, report.file)
+    probe_output.show(outcome, report.output, report.file)

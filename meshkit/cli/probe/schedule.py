@@ -14,12 +14,12 @@ from meshkit.cli import console, outcomes, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command_classes import App
 from meshkit.cli.probe import nodes
-from meshkit.cli.probe.plain import AgentOptions, refuse_in_federation
+from meshkit.cli.probe.probe_options import AgentOptions, refuse_in_federation
 from meshkit.cli.shared_options import ChangeOptions, Output, Yes
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice
-    from meshkit.probes.control.schedules import InstalledSchedule
+    from meshkit.probes.control.schedule_release import InstalledSchedule
 
 app = App(name="schedule", invoke_without_command=True)
 
@@ -143,23 +143,25 @@ def list_(*, clusters: AnyClusters, output: Output = "table") -> None:
       meshkit probe schedule list
       meshkit probe schedule list --output json
     """
-    from meshkit.report.probes import schedule as plan
+    from meshkit.report.probes import schedule_formats
 
     choice = clusters.find_plain()
     found, names = _read_schedules(clusters, choice)
     missing = [name for name in names if name not in found]
     if output == "json":
         console.print_json(
-            add_old_fields("probe schedule list", {name: plan.as_json(one.wanted) for name, one in found.items()})
+            add_old_fields(
+                "probe schedule list", {name: schedule_formats.as_json(one.wanted) for name, one in found.items()}
+            )
         )
         return
     if not found:
         typer.echo(f"found no schedule; to create one, {_suggest('meshkit probe schedule', choice)}")
         return
-    merged = plan.merge_rows({name: one.wanted for name, one in found.items()})
-    console.print_table((*plan.COLUMNS, "in"), [(*row, place) for row, place in merged])
+    merged = schedule_formats.merge_rows({name: one.wanted for name, one in found.items()})
+    console.print_table((*schedule_formats.COLUMNS, "in"), [(*row, place) for row, place in merged])
     for text in dict.fromkeys(
-        plan.describe_webhook(one.outages.webhook) for one in found.values() if one.outages.webhook
+        schedule_formats.describe_webhook(one.outages.webhook) for one in found.values() if one.outages.webhook
     ):
         typer.echo(text)
     if missing:
@@ -171,14 +173,14 @@ def _read_schedules(
     clusters: AnyClusters, choice: ClusterChoice | None
 ) -> tuple[dict[str, InstalledSchedule], list[str]]:
     """Return the schedules by cluster, and the names of all clusters."""
-    from meshkit.probes.control import schedules
+    from meshkit.probes.control import schedule_release
 
     if choice:
         with terminal.attend() as caller, denials.explain():
             connected = choice.connect_to_agents(caller)
-            return schedules.read_schedules(connected.session), [each.name for each in connected.clusters]
+            return schedule_release.read_schedules(connected.session), [each.name for each in connected.clusters]
     with clusters.read() as opened:
-        return schedules.read_schedules(opened), [each.name for each in opened.clusters]
+        return schedule_release.read_schedules(opened), [each.name for each in opened.clusters]
 
 
 @app.command(name="test")

@@ -11,8 +11,7 @@ import typer
 
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe.options import Rate, Selection
-from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.probe.probe_options import AgentOptions, Rate, Selection
 
 if TYPE_CHECKING:
     from meshkit.api.plain_probes import PlainRun
@@ -42,16 +41,16 @@ def watch(
       meshkit probe watch aks eks/backend
     """
     from meshkit.api import probe_runs
-    from meshkit.cli.probe import screen
-    from meshkit.probes.control import local_limits
+    from meshkit.cli.probe import live_screen
+    from meshkit.probes.control import run_warnings
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.probes.specs.request import ProbeRequest, parse_watch_pace
+    from meshkit.probes.specs.probe_request import ProbeRequest, parse_watch_pace
 
     timing = parse_watch_pace(selection.mechanism, interval=interval, rate=rate, timeout=timeout)
     wanted = ProbeRequest(*selection.ends, **selection.settings)
     now = time.time()
     empty = ProbeReport(
-        federation="", began=now, ended=now, windows=(), notes=local_limits.describe_accuracy(wanted.sources)
+        federation="", began=now, ended=now, windows=(), notes=run_warnings.describe_accuracy(wanted.sources)
     )
     if plain := agents.find_run(clusters, wanted, timing):
         _watch_plain(agents, plain, empty)
@@ -60,7 +59,7 @@ def watch(
         suppress(KeyboardInterrupt),
         terminal.attend() as caller,
         probe_runs.prepare(caller, clusters.choice, wanted, timing) as (context, spec),
-        screen.open_view(replace(empty, federation=context.federation.name)) as show,
+        live_screen.open_view(replace(empty, federation=context.federation.name)) as show,
     ):
         probe_runs.watch(context, spec, show)
 
@@ -68,12 +67,12 @@ def watch(
 def _watch_plain(agents: AgentOptions, plain: PlainRun, empty: ProbeReport) -> None:
     """Probe from clusters without a federation. The view shows ``empty`` until the first results arrive."""
     from meshkit.api import plain_probes
-    from meshkit.cli.probe import output, screen
-    from meshkit.probes.control.runs import RunLength
+    from meshkit.cli.probe import live_screen, probe_output
+    from meshkit.probes.control.agent_runs import RunLength
 
     with suppress(KeyboardInterrupt), agents.attend() as caller, plain_probes.prepare(caller, plain) as prepared:
         for line in (*prepared.plan.notes, *(f"{name}: skipped: {why}" for name, why in prepared.missing.items())):
             caller.say(line)
-        with screen.open_view(replace(empty, missing=prepared.missing)) as show:
+        with live_screen.open_view(replace(empty, missing=prepared.missing)) as show:
             outcome = prepared.run(RunLength(), on_windows=show)
-        output.show(outcome, "table", None)  # only if all agents have ended
+        probe_output.show(outcome, "table", None)  # only if all agents have ended

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from meshkit.diagnosis.capture.packet import Packet
 from meshkit.diagnosis.capture.pod.packet_truncation import QUOTED_TCP, count_kept_bytes, find_payload, find_quote
 from meshkit.diagnosis.capture.segment import CUT_SHORT, NOT_TCP, TCP, V4, Address, SkippedError
-from meshkit.probes.transport.packets import get_reason
+from meshkit.probes.transport.icmp_packets import get_reason
 
 MAX_BURST = 2000
 MAX_RATE = 100

@@ -11,7 +11,7 @@ from meshkit.diagnosis.capture.icmp import IcmpError, add_errors
 from meshkit.diagnosis.capture.segment import Address
 from meshkit.diagnosis.capture.stream import TcpStream
 from meshkit.diagnosis.capture.traffic_type import TrafficType
-from meshkit.probes.evaluation.stats import Sketch
+from meshkit.probes.evaluation.probe_summary import Sketch
 
 NAMELESS = frozenset({"open before", "silent"})
 

@@ -22,7 +22,7 @@ from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.probes.plain.temporary_agents import RESOURCES
+from meshkit.probes.plain.plain_agents import RESOURCES
 from meshkit.services.expose.proxy_objects import create_placement
 
 NAME = "connectivity-test"

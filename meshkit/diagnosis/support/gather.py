@@ -23,8 +23,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Progress
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
-from meshkit.diagnosis.health import doctor, reader
-from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.health import federation_issues, health_reader
+from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.support import clusters, exposures
 from meshkit.diagnosis.support.clusters import create_file
 from meshkit.diagnosis.support.document import Bundle, File, UnavailableItem
@@ -32,7 +32,7 @@ from meshkit.diagnosis.support.redaction import Redactor
 from meshkit.mesh.consul.capabilities import API_GATEWAYS
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.server_versions import find_oldest_version
-from meshkit.probes.control import results
+from meshkit.probes.control import scheduled_results
 
 T = TypeVar("T")
 TASK = "support bundle"
@@ -68,12 +68,12 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
         for name, why in unlisted.items()
     ]
     context.observe(Progress(TASK, "reading the status and running checks"))
-    observation = _call_or_report(gaps, "status", lambda: reader.read_federation(context, deep=True))
+    observation = _call_or_report(gaps, "status", lambda: health_reader.read_federation(context, deep=True))
     context.observe(Progress(TASK, "tracing all paths"))
-    examination = _call_or_report(gaps, "doctor", lambda: doctor.examine(context, observation))
+    examination = _call_or_report(gaps, "doctor", lambda: federation_issues.examine(context, observation))
     context.observe(Progress(TASK, "reading probe results"))
     outcome = _call_or_report(
-        gaps, "probes", lambda: results.collect_results(context, context.federation.name, since_s)
+        gaps, "probes", lambda: scheduled_results.collect_results(context, context.federation.name, since_s)
     )
     context.observe(Progress(TASK, "reading objects, events and logs"))
     listed = [dc for dc in context.federation.datacenters if dc.name not in unlisted]

@@ -16,7 +16,7 @@ from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.primary_guards import require_no_promotion, require_same_primary
 from meshkit.mesh.federation.state.state_directory import create_conflict_error
-from meshkit.probes.control import command_records
+from meshkit.probes.control import recorded_changes
 
 RECORD_S = 120.0
 
@@ -82,7 +82,7 @@ class FederationLease(Lease):
             now = self._session.clock.monotonic()
             if self._command and now - self._recorded_at >= RECORD_S:
                 self._recorded_at = now
-                command_records.record_command(self._session, self._command)
+                recorded_changes.record_command(self._session, self._command)
 
     def _record_holder(self) -> None:
         super()._record_holder()

@@ -24,7 +24,7 @@ from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.probe_targets import latency
 from meshkit.mesh.federation.probe_targets.mesh_discovery import create_calls, create_catalog_calls
 from meshkit.mesh.federation.server_versions import find_oldest_version
-from meshkit.probes.control import command_records
+from meshkit.probes.control import recorded_changes
 
 TASK = "failover"
 READ_S = 10.0
@@ -111,7 +111,7 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
         changed = compare_and_set.rewrite(entries, add_service, [GLOBAL], kind=PROXY_DEFAULTS)
         changed = compare_and_set.rewrite(entries, set_targets, [service], kind=RESOLVER) or changed
     if changed:
-        command_records.record_command(context, f"failover set {service}")
+        recorded_changes.record_command(context, f"failover set {service}")
     _wait_for_replication(context, service, wanted)
     return changed
 
@@ -139,7 +139,7 @@ def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
     with primary_guards.change_without_lock(context):
         compare_and_set.rewrite(entries, remove_targets, [service], kind=RESOLVER)
         compare_and_set.rewrite(entries, remove_service, [GLOBAL], kind=PROXY_DEFAULTS)
-    command_records.record_command(context, f"failover delete {service}")
+    recorded_changes.record_command(context, f"failover delete {service}")
     _wait_for_replication(context, service, None)
     return True
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from meshkit.probes.blackbox.sections import Section
-from meshkit.probes.mechanisms.checks import compile_pattern
+from meshkit.probes.blackbox.blackbox_files import Section
+from meshkit.probes.mechanisms.pattern_checks import compile_pattern
 
 POSIX_CLASSES = {
     "alnum": "0-9A-Za-z",

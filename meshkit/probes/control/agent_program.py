@@ -27,7 +27,7 @@ UNUSED_DNS = (
 
 AGENT = Program(
     name="agent",
-    module="meshkit.probes.pod.main",
+    module="meshkit.probes.pod.agent_commands",
     files=(
         RUNTIME,
         "meshkit/__init__.py",

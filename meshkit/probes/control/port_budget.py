@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 
 from meshkit.base.platforms.nat_ports import HOLD_S, Nat
-from meshkit.probes.evaluation.layers import RPC
+from meshkit.probes.evaluation.connection_layers import RPC
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE, ProbeSpec
-from meshkit.probes.specs.request import Pace
+from meshkit.probes.specs.probe_request import Pace
 
 SHARE = 1 / 3
 FOR_ONE_TARGET = 20

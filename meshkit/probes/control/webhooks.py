@@ -9,15 +9,15 @@ from collections.abc import Iterable
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import agent_reader, schedule_secrets, schedules
+from meshkit.probes.control import agent_reader, probe_credentials, schedule_release
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.pod.outages import receiver
-from meshkit.probes.pod.outages.receiver import Receiver
+from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.pod.outages import outage_notifications
+from meshkit.probes.pod.outages.outage_notifications import Receiver
 
 COMMAND = tuple(AGENT.create_command("notify", "--config", "/config/agent.json"))
-TIMEOUT_S = 2 * receiver.TIMEOUT_S + 30.0
+TIMEOUT_S = 2 * outage_notifications.SEND_TIMEOUT_S + 30.0
 
 
 def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Cluster]) -> None:
@@ -26,12 +26,12 @@ def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Clust
         return
 
     def check_cluster(cluster: Cluster) -> None:
-        secret = schedule_secrets.require(session, cluster, webhook.url)
+        secret = probe_credentials.require_secret(session, cluster, webhook.url)
         try:
             Receiver.parse(webhook, secret)
         except MeshkitError as error:
             raise UsageError(
-                error.text, schedule_secrets.create_hint(cluster, webhook.url), scope=cluster.name
+                error.text, probe_credentials.create_secret_hint(cluster, webhook.url), scope=cluster.name
             ) from None
         if not isinstance(cluster, PlainCluster) and "webhook" not in agent_reader.read_page(
             session, cluster, "/health"
@@ -52,7 +52,7 @@ def send_test(session: AnySession) -> tuple[str, ...]:
 
 
 def _send_test(session: AnySession, cluster: Cluster) -> bool:
-    found = schedules.read_schedule(session, cluster)
+    found = schedule_release.read_schedule(session, cluster)
     if found is None or found.outages.webhook is None:
         return False
     pod = agent_reader.find_agent_pod(session, cluster)
@@ -60,6 +60,6 @@ def _send_test(session: AnySession, cluster: Cluster) -> bool:
         execution.send(b"send\n")
         lines = list(execution.lines(time.monotonic() + TIMEOUT_S, lambda: False))
     if problem := json.loads(lines[-1])["error"]:
-        change = schedule_secrets.create_hint(cluster, found.outages.webhook.url)
+        change = probe_credentials.create_secret_hint(cluster, found.outages.webhook.url)
         raise MeshkitError(problem, f"repair the receiver. To change its URL, {change}", scope=cluster.name)
     return True

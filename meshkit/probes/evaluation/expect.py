@@ -20,11 +20,10 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from meshkit.probes.evaluation import dns_records
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation import probe_summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.reasons import MISSING_RECORDS, OK, REFUSALS, WRONG_RECORDS, format_one_line
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 REACHABLE = "reachable"
 REFUSED = "refused"
@@ -153,7 +152,7 @@ def check_answers(sample: Sample, texts: Iterable[str]) -> None:
         if match := _RESOLVES.fullmatch(part):
             wanted += match["answers"].split()
     answers = sample.answers or ()
-    if wanted and not dns_records.normalize(wanted) <= dns_records.normalize(answers):
+    if wanted and not probe_summary.normalize_records(wanted) <= probe_summary.normalize_records(answers):
         sample.reason = WRONG_RECORDS
         sample.detail = format_one_line(f"{RESOLVES} {' '.join(answers)}")
 
@@ -164,7 +163,7 @@ def _condition(text: str) -> Condition:
     if text == REFUSED:
         return Condition(text, _refused, REFUSED)
     if match := _RESOLVES.fullmatch(text):
-        return Condition(text, _resolves(dns_records.normalize(match["answers"].split())), RESOLVES)
+        return Condition(text, _resolves(probe_summary.normalize_records(match["answers"].split())), RESOLVES)
     match = _COMPARISON.fullmatch(text)
     if match is None:
         examples = "reachable, refused, p99<120ms, loss<0.1%, certificate>14d"
@@ -210,7 +209,7 @@ def _resolves(wanted: frozenset[str]) -> Callable[[Summary], tuple[bool, str]]:
         if not summary.answers or MISSING_RECORDS & summary.reasons.keys():
             return False, _failures(summary) or "no answers"
         lacking = wanted - summary.constant_answers
-        if lacking and wanted <= dns_records.normalize(summary.answers):
+        if lacking and wanted <= probe_summary.normalize_records(summary.answers):
             return False, f"an earlier answer lacks {' '.join(sorted(lacking))}"
         return not lacking, f"{RESOLVES} {' '.join(summary.answers)}"
 

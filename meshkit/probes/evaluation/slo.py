@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from fractions import Fraction
 
 from meshkit.base.errors import UsageError
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.reasons import INCONCLUSIVE
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 MERGED_S = 900.0
 """Minimum length of merged windows. Such a window has its full length even if the agent ran for only a part of it."""

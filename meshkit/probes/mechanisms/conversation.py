@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from meshkit.probes.mechanisms.checks import compile_pattern
-from meshkit.probes.mechanisms.stream import ByteStream
+from meshkit.probes.mechanisms.pattern_checks import compile_pattern
+from meshkit.probes.mechanisms.tcp_connections import ByteStream
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.transport import searches
-from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_loop import Expired, Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 MAX_BYTES = 1 << 20

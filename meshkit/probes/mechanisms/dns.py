@@ -1,4 +1,4 @@
-"""Send a DNS query to one server over UDP or TCP.
+"""Send a DNS query to one server over UDP or TCP, and check the records in the sections of its answer.
 
 dnspython builds and parses the messages, but doesn't send them, because it can't read kernel timestamps. Over UDP,
 invalid messages don't end the probe, because the valid answer may still arrive.
@@ -7,7 +7,7 @@ invalid messages don't end the probe, because the valid answer may still arrive.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Generator, Iterable, Sequence
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import islice
@@ -22,16 +22,49 @@ import dns.rcode
 import dns.rdataclass
 import dns.rdatatype
 
-from meshkit.probes.mechanisms.dns_checks import DnsCheck, format_sections
-from meshkit.probes.mechanisms.secure import Peer, open_tcp
+from meshkit.probes.mechanisms.pattern_checks import Patterns
+from meshkit.probes.mechanisms.tls_connections import Peer, open_tcp
 from meshkit.probes.reasons import WRONG_RECORDS, ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import host_names
+from meshkit.probes.transport import host_names, searches
 from meshkit.probes.transport.datagram import Datagram
-from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_loop import Expired, Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import DirectRoute, Route
+from meshkit.probes.transport.probe_route import DirectRoute, Route
 from meshkit.probes.transport.search_workers import wait_for_result
+
+SECTIONS = ("answer", "authority", "additional")
+
+
+@dataclass(frozen=True)
+class DnsCheck(Patterns):
+    """Patterns for the records of a section, which have the form ``example.com. 300 IN A 192.0.2.1``."""
+
+    section: str = "answer"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.section not in SECTIONS:
+            raise ValueError(f"section must be one of {', '.join(SECTIONS)}, not {self.section!r}")
+        if not self.conditions:
+            raise ValueError("expected a condition: matches, not_matches or all_match")
+        if any("\t" in pattern or r"\t" in pattern for pattern in self.patterns):
+            raise ValueError("one space separates the fields of a record, so replace each tab")
+
+    def apply(self, resources: ProbeResources, sections: Mapping[str, Sequence[str]]) -> Steps:
+        """Raise ProbeFailed if the records miss a condition."""
+        records = sections[self.section]
+        miss = yield from resources.searches.run(self, searches.find_miss, self.conditions, records)
+        if miss:
+            text, record = miss
+            detail = f"the {self.section} section {text}" + (f", received {record}" if record else "")
+            raise ProbeFailed(WRONG_RECORDS, format_one_line(detail))
+
+
+def _format_sections(answer: Any) -> dict[str, list[str]]:
+    """Return the records of each section of a message as text."""
+    return {name: [line for each in getattr(answer, name) for line in each.to_text().split("\n")] for name in SECTIONS}
+
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 SYSTEM = "system"
@@ -100,7 +133,7 @@ class DnsTarget:
         record.answers = _read_records(answer, self.rcodes or ("NOERROR",))
         if self.checks:
             try:
-                sections = yield from wait_for_result(_PARSER.submit(format_sections, answer))
+                sections = yield from wait_for_result(_PARSER.submit(_format_sections, answer))
             except Expired:
                 raise ProbeFailed("timeout_reply") from None
             for check in self.checks:

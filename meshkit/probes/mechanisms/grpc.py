@@ -9,19 +9,18 @@ from typing import Any, ClassVar
 
 from meshkit.base.protocols import grpc
 from meshkit.base.protocols.urls import HEALTH_CHECK
-from meshkit.probes.mechanisms import http2
-from meshkit.probes.mechanisms.auth import Auth
+from meshkit.probes.mechanisms import http2_exchange
 from meshkit.probes.mechanisms.http import UNAUTHORIZED, is_denial
-from meshkit.probes.mechanisms.request import HttpRequest, format_authority
-from meshkit.probes.mechanisms.response import Body, HttpResponse
-from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
+from meshkit.probes.mechanisms.http_auth import Auth
+from meshkit.probes.mechanisms.http_request import HttpRequest, format_authority
+from meshkit.probes.mechanisms.http_response import Body, HttpResponse
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
-from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, open_stream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Steps, Wait
+from meshkit.probes.transport.probe_loop import Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 ALPN = ("h2",)
 FIELDS = (*grpc.FIELDS, ("user-agent", "meshkit-probe"))
@@ -92,7 +91,7 @@ class GrpcTarget(TlsOptions):
         try:
             check_alpn(stream, ALPN)
             body = Body(MESSAGE_LIMIT, MESSAGE_LIMIT)
-            return (yield from http2.exchange(stream, record, self._request.add_fields(login), body))
+            return (yield from http2_exchange.exchange(stream, record, self._request.add_fields(login), body))
         finally:
             stream.close()
 

@@ -12,22 +12,21 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from meshkit.probes.mechanisms.auth import Auth
-from meshkit.probes.mechanisms.connections import check_proxy_login
+from meshkit.probes.mechanisms.http_auth import Auth
 from meshkit.probes.mechanisms.http_checks import Hop, HttpCheck, check_https
 from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
-from meshkit.probes.mechanisms.request import PLACEHOLDER, REDIRECTS, HttpRequest, build_request
-from meshkit.probes.mechanisms.response import Body, HttpResponse
-from meshkit.probes.mechanisms.secure import Peer
+from meshkit.probes.mechanisms.http_request import PLACEHOLDER, REDIRECTS, HttpRequest, build_request
+from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.tcp_connections import check_proxy_login
 from meshkit.probes.mechanisms.tls import RBAC_DENIED
-from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.mechanisms.tls_connections import Peer, TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.transport.http_fields import MAX_BYTES, remove_fields
-from meshkit.probes.transport.loop import Expired, Steps, Wait, explain_failure
+from meshkit.probes.transport.probe_loop import Expired, Steps, Wait, explain_failure
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 if TYPE_CHECKING:
     from meshkit.probes.mechanisms.cookies import Cookies

@@ -9,14 +9,14 @@ from functools import cached_property
 from typing import Any
 
 from meshkit.base.redaction import shorten
-from meshkit.probes.mechanisms import compression
-from meshkit.probes.mechanisms.checks import Patterns
-from meshkit.probes.mechanisms.response import HttpResponse, create_size_failure
+from meshkit.probes.mechanisms import http_response
+from meshkit.probes.mechanisms.http_response import HttpResponse, create_size_failure
+from meshkit.probes.mechanisms.pattern_checks import Patterns
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport import searches
 from meshkit.probes.transport.http_fields import MAX_BYTES, TOKEN
-from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_loop import Expired, Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 HOPS = ("first", "last", "all")
@@ -40,7 +40,7 @@ class Hop:
             raise create_size_failure("the body", MAX_BYTES, is_own_limit=True)
         if self._body is None:
             try:
-                self._body = yield from compression.decompress(self.answer, self.limit)
+                self._body = yield from http_response.decompress(self.answer, self.limit)
             except Expired:
                 raise ProbeFailed("timeout_transfer") from None
         return self._body

@@ -7,11 +7,11 @@ from typing import ClassVar
 
 from meshkit.probes.reasons import OK, ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport import timed_sockets
 from meshkit.probes.transport.icmp_sockets import MAX_SIZE, MIN_SIZE
-from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.transport.probe_loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import DirectRoute
+from meshkit.probes.transport.probe_route import DirectRoute
 
 
 @dataclass(frozen=True)
@@ -43,5 +43,5 @@ class IcmpTarget:
             pings.cancel(ping)
         if ping.reason != OK:
             raise ProbeFailed(ping.reason, f"response from {ping.reporter}")
-        packet_timestamps.record_round_trip(record, ping.sent, ping.stamps[0], ping.received, ping.stamps[1])
+        timed_sockets.record_round_trip(record, ping.sent, ping.stamps[0], ping.received, ping.stamps[1])
         record.leave()

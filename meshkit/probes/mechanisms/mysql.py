@@ -7,13 +7,12 @@ from typing import ClassVar
 
 from meshkit.base.protocols import protocol_catalog
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.connections import connect
-from meshkit.probes.mechanisms.stream import TcpStream
+from meshkit.probes.mechanisms.tcp_connections import TcpStream, connect
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Steps
+from meshkit.probes.transport.probe_loop import Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 
 @dataclass(frozen=True)

@@ -8,13 +8,12 @@ from typing import Any, ClassVar
 
 from meshkit.base.protocols.exchange_steps import TlsMode
 from meshkit.base.protocols.urls import NAME
-from meshkit.probes.mechanisms.exchanges import HELLO, ask
-from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_tcp, start_tls
-from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.mechanisms.greeting import HELLO, ask
+from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, TlsStream, open_tcp, start_tls
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Steps, Wait
+from meshkit.probes.transport.probe_loop import Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 SSL_MODES: dict[str, TlsMode] = {"prefer": "prefer", "require": "require", "disable": "disable"}
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from meshkit.probes.mechanisms.exchanges import ask
-from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
-from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.mechanisms.greeting import ask
+from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, open_stream
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Steps
+from meshkit.probes.transport.probe_loop import Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 
 @dataclass(frozen=True)

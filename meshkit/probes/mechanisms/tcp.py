@@ -6,14 +6,13 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
-from meshkit.probes.mechanisms.stream import TcpStream
+from meshkit.probes.mechanisms.tcp_connections import TcpStream, connect
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Expired, Steps
+from meshkit.probes.transport.probe_loop import Expired, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 
 
 @dataclass(frozen=True, slots=True)

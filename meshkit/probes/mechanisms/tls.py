@@ -1,34 +1,115 @@
 """Perform a TLS handshake, and check whether the target keeps the connection open.
 
 TLS 1.3 servers check the client's certificate after the handshake. Sidecars check intentions when they receive the
-first bytes. So the probe can send a greeting and wait. Envoy's 403 means that the mesh denied access. If the probe uses
-a mesh certificate, a closed connection means the same.
+first bytes. So the probe can send a greeting and wait. Envoy's 403 means that the mesh denied access. If the probe
+uses a mesh certificate, a closed connection means the same.
+
+The probe can first ask a server to continue with TLS: SMTP (RFC 3207), IMAP (RFC 9051, 6.2.1) and PostgreSQL
+(SSLRequest). Each upgrade gets an inbox of its own, so that no bytes from before the handshake count as a later reply.
 """
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
-from meshkit.base.protocols import protocol_catalog
-from meshkit.base.protocols.exchange_steps import Inbox
+from meshkit.base.protocols import postgres, protocol_catalog, smtp
+from meshkit.base.protocols.exchange_steps import Answer, Exchange, Inbox, Send, decode
+from meshkit.base.protocols.exchange_steps import Step as ExchangeStep
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
-from meshkit.probes.mechanisms.exchanges import run_exchange
-from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_stream, start_tls
-from meshkit.probes.mechanisms.starttls import UPGRADES
-from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
-from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.mechanisms.greeting import run_exchange
+from meshkit.probes.mechanisms.tcp_connections import ByteStream, TcpStream, connect
+from meshkit.probes.mechanisms.tls_connections import (
+    HandshakeOptions,
+    Peer,
+    TlsOptions,
+    TlsStream,
+    open_stream,
+    start_tls,
+)
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import Expired, Steps, Wait
-from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import Route
-from meshkit.probes.transport.servers import GREETERS, Server
+from meshkit.probes.transport.probe_loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_resources import GREETERS, ProbeResources, Server
+from meshkit.probes.transport.probe_route import Route
+
+MAX_LINES = 100
+READY = Answer("served")
+
+
+def _ask_smtp(inbox: Inbox) -> Exchange:
+    if not smtp.GREETING.match((yield from inbox.peek(len(b"220 ")))):
+        raise ProbeFailed("wrong_protocol", "the target does not speak SMTP")
+    yield from _read_smtp_reply(inbox, b"220", "server_error")
+    yield Send(b"EHLO meshkit-probe.invalid\r\n")
+    if b"STARTTLS" not in (yield from _read_smtp_reply(inbox, b"250", "server_error")):
+        yield Send(UPGRADES["smtp"].farewell)
+        raise ProbeFailed("tls_missing", "the server does not offer STARTTLS")
+    yield Send(b"STARTTLS\r\n")
+    yield from _read_smtp_reply(inbox, b"220", "tls_missing")
+    return READY
+
+
+def _read_smtp_reply(inbox: Inbox, code: bytes, reason: str) -> Generator[ExchangeStep, bytes, list[bytes]]:
+    """Return the texts of a reply's lines in uppercase. Fail with ``reason`` if the reply has another code."""
+    lines = yield from _read_lines(inbox, lambda line: line[3:4] != b"-")
+    _require_start(lines[-1], code, reason)
+    return [line[4:].strip().upper() for line in lines]
+
+
+def _ask_imap(inbox: Inbox) -> Exchange:
+    if not (yield from inbox.peek(len(b"* "))).startswith(b"* "):
+        raise ProbeFailed("wrong_protocol", "the target does not speak IMAP")
+    _require_start((yield from inbox.take_line()), b"* OK", "server_error")
+    yield Send(b"tls STARTTLS\r\n")
+    lines = yield from _read_lines(inbox, lambda line: not line.startswith(b"* "))
+    _require_start(lines[-1].removeprefix(b"tls "), b"OK", "tls_missing")
+    return READY
+
+
+def _ask_postgres(inbox: Inbox) -> Exchange:
+    yield Send(postgres.TLS_REQUEST)
+    choice = yield from inbox.peek(1)
+    if choice == b"N":
+        raise ProbeFailed("tls_missing", "the server does not support TLS")
+    if choice.startswith(b"E"):
+        raise ProbeFailed("server_error", "the server answered the request for TLS with an error")
+    if choice != b"S":
+        raise ProbeFailed("wrong_protocol", "the target does not speak PostgreSQL")
+    return READY
+
+
+def _read_lines(inbox: Inbox, is_last: Callable[[bytes], bool]) -> Generator[ExchangeStep, bytes, list[bytes]]:
+    lines = []
+    for _ in range(MAX_LINES):
+        lines.append((yield from inbox.take_line()))
+        if is_last(lines[-1]):
+            return lines
+    raise ProbeFailed("reply_unexpected", f"the reply has more than {MAX_LINES} lines")
+
+
+def _require_start(line: bytes, start: bytes, reason: str) -> None:
+    if not line.upper().startswith(start):
+        raise ProbeFailed(reason, format_one_line(decode(line)))
+
+
+class Upgrade(NamedTuple):
+    """The exchange before the handshake, and the command that ends a session."""
+
+    ask: Callable[[Inbox], Exchange]
+    farewell: bytes = b""
+
+
+UPGRADES = {
+    "smtp": Upgrade(_ask_smtp, b"QUIT\r\n"),
+    "imap": Upgrade(_ask_imap, b"end LOGOUT\r\n"),
+    "postgres": Upgrade(_ask_postgres),
+}
+
 
 ALERT_S = 0.1
 """The time, in addition to that of two handshakes, for which a probe waits for a late alert."""

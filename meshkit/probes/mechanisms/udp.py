@@ -9,9 +9,9 @@ from typing import ClassVar
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.datagram import Datagram
-from meshkit.probes.transport.loop import Steps
+from meshkit.probes.transport.probe_loop import Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
-from meshkit.probes.transport.route import DirectRoute
+from meshkit.probes.transport.probe_route import DirectRoute
 
 MARK = b"meshkit-udp-echo"
 ID_LENGTH = 16

@@ -12,7 +12,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import COLLECTOR, COLLECTOR_SELECTOR
-from meshkit.probes.nodes.results import NodeResults
+from meshkit.probes.nodes.node_results import NodeResults
 from meshkit.probes.pod.node_protocol import METRICS_PORT
 
 

@@ -1,36 +1,95 @@
-"""Run an agent on each node for the duration of one command.
+"""Run an agent on each node for the duration of one command, and collect the results.
 
-The pods name their nodes, so they bypass the scheduler, which would preempt other pods to make room. A Job without pods
-of its own owns everything, so that Kubernetes cleans up after a kill, as for ``TemporaryAgents``.
+The pods name their nodes, so they bypass the scheduler, which would preempt other pods to make room. A Job without
+pods of its own owns everything, so that Kubernetes cleans up after a kill, as for ``TemporaryAgents``.
+
+An agent should run on every node, so it tolerates all taints. Policies such as those of AKS Automatic refuse that
+wildcard. The agents then name each taint of the nodes that the policy lets them tolerate.
+
+A ``Measurement`` gives each agent its probes, and fetches its results at the end. Each node needs two short port
+forwards, of which at most ``MAX_CALLS`` are open at a time. So neither meshkit nor the API servers hold a connection
+for each node.
 """
 
 from __future__ import annotations
 
+import json
 import math
+import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from http import HTTPStatus
 from typing import Any
 
-from meshkit.base.errors import MeshkitError
+from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.base.events import Note, Progress
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.base.protocols import http1_parser
+from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.clusters.cluster import Cluster
-from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.pod_problems import PodError, PodWatcher
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.probes.node_control import selection, tolerations
-from meshkit.probes.nodes import inventory
-from meshkit.probes.nodes.inventory import REFUSED, RESERVED, STARTING, STOPPED, Node
-from meshkit.probes.plain import agents, temporary_agents
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.temporary_agents import TemporaryAgents
-from meshkit.probes.pod import responder
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.node_control import node_selection
+from meshkit.probes.node_control.node_selection import Nodes
+from meshkit.probes.nodes import node_plans, node_results
+from meshkit.probes.nodes.node_plans import NodePlan
+from meshkit.probes.nodes.node_results import REFUSED, RESERVED, SILENT, STARTING, STOPPED, Node, NodeResults
+from meshkit.probes.plain import plain_agents
+from meshkit.probes.plain.plain_agents import Agent, TemporaryAgents
+from meshkit.probes.pod import agent_responder
+from meshkit.probes.pod.node_protocol import CONTROL_PORT
+from meshkit.probes.probe import Probe
+from meshkit.probes.specs.probe_request import Pace
 
-PERMISSIONS = (*temporary_agents.PERMISSIONS, ("create", "pods", ""), *agents.PORT_FORWARD)
+WILDCARD: Sequence[Manifest] = ({"operator": "Exists"},)
+TEST_POD = "mesh-probe-node-dry-run"
+
+
+@dataclass(frozen=True)
+class Tolerations:
+    """The agents' tolerations, and the keys of the taints that they may not tolerate."""
+
+    allowed: Sequence[Manifest] = WILDCARD
+    reserved: Sequence[str] = ()
+
+
+def choose_tolerations(session: AnySession, cluster: Cluster, template: Manifest) -> Tolerations:
+    """Return the widest tolerations with which the cluster admits a pod of this template in a dry run."""
+    kube = session.kube[cluster.name]
+    is_admitted = partial(_is_admitted, kube, cluster.namespace, template)
+    # If the pod is also refused without tolerations, they aren't the reason, and the real pods report it.
+    if is_admitted(WILDCARD) or not is_admitted(()):
+        return Tolerations()
+    nodes = kube.list("Node", only=node_results.NODE_FIELDS)
+    keys = sorted({key for node in nodes for key in node_results.list_taints(node)})
+    wanted = [{"key": key, "operator": "Exists"} for key in keys]
+    answers = call_each(lambda each: is_admitted([each]), wanted)
+    reserved = [key for key, is_allowed in zip(keys, answers, strict=True) if not is_allowed]
+    text = "the cluster refuses pods that tolerate all taints, so the agents tolerate only the nodes' current taints"
+    exception = f", except {', '.join(reserved)}" if reserved else ""
+    session.observe(Note(text + exception, cluster.name))
+    return Tolerations(allowed=[each for each in wanted if each["key"] not in reserved], reserved=reserved)
+
+
+def _is_admitted(kube: Kube, namespace: str, template: Manifest, tolerations: Sequence[Manifest]) -> bool:
+    pod = pod_specs.create_pod(TEST_POD, template, namespace=namespace)
+    # Many policies refuse pods without a controller.
+    owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": TEST_POD, "uid": str(uuid.uuid4())}
+    pod["metadata"]["ownerReferences"] = [owner | {"controller": True}]
+    try:
+        kube.validate(pod | {"spec": pod["spec"] | {"tolerations": list(tolerations)}})
+    except (ForbiddenError, NotFoundError):
+        return False
+    return True
+
+
+PERMISSIONS = (*plain_agents.PERMISSIONS, ("create", "pods", ""), *plain_agents.PORT_FORWARD)
 RESOURCES = {"requests": {"cpu": "0", "memory": "32Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}}
 """Without a CPU request, the agent also fits on nodes whose CPUs are all reserved."""
 
@@ -62,7 +121,7 @@ class NodeAgents(TemporaryAgents):
         self._values = values
         self._clusters: dict[str, _Cluster] = {}
 
-    def start_all(self, nodes: selection.Nodes) -> tuple[dict[str, list[Node]], dict[str, MeshkitError]]:
+    def start_all(self, nodes: node_selection.Nodes) -> tuple[dict[str, list[Node]], dict[str, MeshkitError]]:
         """Start agents on these nodes. Return the nodes with their agents, and the errors of whole clusters."""
         session = self._session
         owners, errors = session.try_each(lambda c: self._prepare(c, nodes[c.name]), map(session.get_cluster, nodes))
@@ -94,19 +153,19 @@ class NodeAgents(TemporaryAgents):
         for node in nodes:
             now = latest.get(node.name)
             if node.is_peer and (now is None or now.untested or now.address != node.address):
-                is_lost = now is not None and now.untested == inventory.NOT_READY
-                found.append(replace(node, untested=inventory.NOT_READY if is_lost else STOPPED, detail=""))
+                is_lost = now is not None and now.untested == node_results.NOT_READY
+                found.append(replace(node, untested=node_results.NOT_READY if is_lost else STOPPED, detail=""))
             else:
                 found.append(node)
         return found
 
     def _prepare(self, cluster: Cluster, nodes: Sequence[Node]) -> tuple[_Cluster, Manifest]:
-        agents.require_permissions(self._session, cluster, PERMISSIONS, "edit")
+        plain_agents.require_permissions(self._session, cluster, PERMISSIONS, "edit")
         template = self._create_template(cluster)
-        chosen = tolerations.choose(self._session, cluster, template)
+        chosen = choose_tolerations(self._session, cluster, template)
         template["spec"]["tolerations"] = list(chosen.allowed)
         if chosen.reserved:
-            latest = selection.read_nodes(self._session, cluster, chosen.reserved)
+            latest = node_selection.read_nodes(self._session, cluster, chosen.reserved)
             reserved = {node.name: node for node in latest if node.untested == RESERVED}
             nodes = [reserved.get(node.name, node) for node in nodes]
         job, config_map = self._create_owners(cluster)
@@ -138,7 +197,7 @@ class NodeAgents(TemporaryAgents):
 
         hint = f"look for the cause: {kubectl(cluster.context, cluster.namespace)} get events"
         try:
-            self._session.wait(agents.TASK, cluster.name, pending, hint=hint)
+            self._session.wait(plain_agents.TASK, cluster.name, pending, hint=hint)
         except PodError as error:
             error.hint = hint if self._name in error.hint else error.hint  # only the events will still exist
             raise
@@ -163,8 +222,8 @@ class NodeAgents(TemporaryAgents):
         """Return the current state of the nodes that got a pod, and the other nodes unchanged."""
         owner = self._clusters[cluster.name]
         pods = self._session.kube[cluster.name].list("Pod", cluster.namespace, selector=self._selector, only=POD_FIELDS)
-        listed = inventory.add_agents(selection.read_nodes(self._session, cluster), pods)
-        with_pod = {inventory.get_node_name(pod) for pod in pods}
+        listed = node_results.add_agents(node_selection.read_nodes(self._session, cluster), pods)
+        with_pod = {node_results.get_node_name(pod) for pod in pods}
         current = {node.name: node for node in listed if node.name in with_pod}
         return [
             current.get(node.name, replace(node, untested=STOPPED)) if node.name in owner.numbers else node
@@ -190,7 +249,7 @@ class NodeAgents(TemporaryAgents):
             command=AGENT.create_command("node", "--name", cluster.name),
             imagePullPolicy=values.get("imagePullPolicy", "IfNotPresent"),
             resources=RESOURCES,
-            readinessProbe={"tcpSocket": {"port": responder.PORT}, "periodSeconds": 1},
+            readinessProbe={"tcpSocket": {"port": agent_responder.PORT}, "periodSeconds": 1},
             volumeMounts=[AGENT.create_mount()],
         )
         ping = {"name": "net.ipv4.ping_group_range", "value": f"{user.gid} {user.gid}"}
@@ -213,3 +272,97 @@ class NodeAgents(TemporaryAgents):
         labels = pod["metadata"]["labels"] | {NUMBER_LABEL: str(number)}
         metadata = pod["metadata"] | {"labels": labels, "ownerReferences": [controller]}
         return pod | {"metadata": metadata, "spec": pod["spec"] | {"nodeName": node}}
+
+
+TASK = "probe"
+REQUEST_S = 15.0
+POLL_S = 1.0
+
+
+@dataclass(frozen=True)
+class Measurement:
+    """A run on nodes with agents. ``templates`` has the probes of each cluster that sends some."""
+
+    session: AnySession
+    nodes: Nodes
+    templates: Mapping[str, Sequence[Probe]]
+    timing: Pace
+
+    @property
+    def senders(self) -> int:
+        """The number of nodes that send probes."""
+        return sum(not node.untested for name in self.templates for node in self.nodes[name])
+
+    @property
+    def duration_s(self) -> float:
+        """The time for which each node sends probes."""
+        timing = self.timing
+        wanted_s = timing.for_s or (timing.count or 0) * timing.interval_s
+        return node_plans.get_duration_s(wanted_s, timing.interval_s, self.senders)
+
+    def run(self) -> list[NodeResults]:
+        """Return the results of each cluster. A node whose agent doesn't respond is untested."""
+        senders = self.senders
+        duration_s = self.duration_s
+        plans = {name: NodePlan(self.nodes[name], found, senders) for name, found in self.templates.items()}
+        tested = [(name, node) for name in plans for node in self.nodes[name] if not node.untested]
+        self.session.observe(Progress(TASK, "sending the probes to the agents"))
+        starts = {(name, node): partial(self._start, name, node, plans[name], duration_s) for name, node in tested}
+        started, errors = call_all(starts, REQUEST_S)
+        self._wait(duration_s if started else 0.0)
+        self.session.observe(Progress(TASK, "reading the results of the agents"))
+        reads = {key: partial(self._read, *key) for key in started}
+        summaries, late = call_all(reads, self.timing.longest_s + 2 * REQUEST_S)
+        return [self._collect(name, summaries, errors | late) for name in plans]
+
+    def _start(self, cluster: str, node: Node, plan: NodePlan, duration_s: float) -> None:
+        probes = [probe.as_json() for probe in plan.list_probes(node.name)]
+        body = json.dumps({"probes": probes, "for_s": duration_s, "may_repeat": self.timing.may_repeat})
+        request = f"POST / HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        namespace = self.session.get_cluster(cluster).namespace
+        reply = self.session.kube[cluster].loopback_send(node.pod, namespace, CONTROL_PORT, request, REQUEST_S)
+        if http1_parser.parse_status(reply.data) != HTTPStatus.OK:
+            raise UnreachableError("the agent did not accept the probes", scope=cluster)
+
+    def _wait(self, duration_s: float) -> None:
+        clock = self.session.clock
+        end = clock.monotonic() + duration_s
+        text = f"probing from {self.senders:,} {'node' if self.senders == 1 else 'nodes'}"
+        while (left_s := end - clock.monotonic()) > 0:
+            self.session.observe(Progress(TASK, text, share=1 - left_s / duration_s))
+            clock.sleep(min(left_s, POLL_S))
+
+    def _read(self, cluster: str, node: Node) -> list[Summary]:
+        """Return a node's summaries as soon as its last probe has ended."""
+        clock = self.session.clock
+        namespace = self.session.get_cluster(cluster).namespace
+        end = clock.monotonic() + self.timing.longest_s + REQUEST_S
+        while clock.monotonic() < end:
+            _, body = self.session.kube[cluster].pod_get(node.pod, namespace, CONTROL_PORT, "/results")
+            try:
+                answer = json.loads(body)
+                summaries = [Summary.from_json(each) for each in answer.get("summaries", ())]
+                is_done = answer["done"]
+            except (ValueError, KeyError, TypeError, AttributeError) as error:
+                raise UnreachableError("can't parse the response of the agent", scope=cluster) from error
+            if is_done and not summaries:
+                raise UnreachableError("the agent has restarted", scope=cluster)
+            if is_done:
+                return summaries
+            clock.sleep(POLL_S)
+        raise DeadlineError("the probes did not end in time", scope=cluster)
+
+    def _collect(
+        self,
+        cluster: str,
+        summaries: Mapping[tuple[str, Node], Sequence[Summary]],
+        errors: Mapping[tuple[str, Node], MeshkitError],
+    ) -> NodeResults:
+        nodes = self.nodes[cluster]
+        marked = []
+        for node in nodes:
+            error = errors.get((cluster, node))
+            marked.append(replace(node, untested=SILENT, detail=error.text) if error else node)
+        found = [summary for node in nodes for summary in summaries.get((cluster, node), ())]
+        expected = {template.series.destination: template.expect for template in self.templates[cluster]}
+        return NodeResults(cluster, marked, found, expected)

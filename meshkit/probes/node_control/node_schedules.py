@@ -14,11 +14,10 @@ from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, COLLECTOR, COLLECTOR_SELECTOR
-from meshkit.probes.node_control import targets, tolerations
+from meshkit.probes.node_control import node_agents, node_selection
 from meshkit.probes.node_control.node_agents import RESOURCES
-from meshkit.probes.nodes.inventory import NODE, ZONE
-from meshkit.probes.nodes.results import PEERS
-from meshkit.probes.pod import responder
+from meshkit.probes.nodes.node_results import NODE, PEERS, ZONE
+from meshkit.probes.pod import agent_responder
 from meshkit.probes.pod.node_agent import KEPT, KEPT_FOR_PEERS
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
@@ -49,7 +48,7 @@ def require_permissions(session: AnySession, wanted: Sequence[ProbeSpec]) -> Non
 
 
 def create_values(
-    wanted: Sequence[ProbeSpec], cluster: str, addresses: targets.Addresses, probe_values: Mapping[str, Any]
+    wanted: Sequence[ProbeSpec], cluster: str, addresses: node_selection.Addresses, probe_values: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Return the schedule's Helm values for nodes, or none. ``probe_values`` are the user's for the mesh probe."""
     entries = list_entries(wanted, cluster)
@@ -58,7 +57,7 @@ def create_values(
         if spec.kind != LAYER_PROBES and spec.name in addresses:
             text = f"{spec.name}: an entry that runs from nodes can't have the name of a cluster"
             raise UsageError(text, hint="rename the entry")
-        for template in targets.create_templates(spec, cluster, addresses):
+        for template in node_selection.create_templates(spec, cluster, addresses):
             # Peers get more probes, so that their latest ones cover the same time as those of the other targets.
             share = KEPT / KEPT_FOR_PEERS if template.id == PEERS else 1.0
             templates.setdefault(template.id, replace(template, interval_s=template.interval_s * share))
@@ -85,11 +84,11 @@ def add_tolerations(session: AnySession, cluster: Cluster, values: dict[str, Any
         image=values.get("imagePython", DEFAULT_IMAGE),
         command=["python3"],
         resources=RESOURCES,
-        readinessProbe={"tcpSocket": {"port": responder.PORT}},
+        readinessProbe={"tcpSocket": {"port": agent_responder.PORT}},
     )
     template = pod_specs.create_template([container], user=pod_specs.DEFAULT_USER, labels={"app": "mesh-probe-node"})
-    chosen = tolerations.choose(session, cluster, template)
-    if chosen.allowed == tolerations.WILDCARD:
+    chosen = node_agents.choose_tolerations(session, cluster, template)
+    if chosen.allowed == node_agents.WILDCARD:
         return values
     narrow = {"tolerations": list(chosen.allowed), "reservedTaints": list(chosen.reserved)}
     return values | {"nodes": values["nodes"] | narrow}

@@ -7,11 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.nodes import diagnosis, groups
-from meshkit.probes.nodes.fault import Fault, join_names
-from meshkit.probes.nodes.inventory import LOST, NODE, ZONE, Node
-from meshkit.probes.nodes.results import PEERS, NodeResults
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.nodes import node_faults
+from meshkit.probes.nodes.node_faults import Fault, join_names
+from meshkit.probes.nodes.node_results import LOST, NODE, PEERS, ZONE, Node, NodeResults
 
 NO_ZONE = "(none)"
 
@@ -124,11 +123,11 @@ def create_report(results: Sequence[NodeResults], by: str = NODE, conditions: Se
     rows: list[NodeRow] = []
     for given in results:
         part = replace(given, by=by)
-        found = diagnosis.find_faults(part)
+        found = node_faults.find_faults(part)
         faults += found
         rows += list_rows(part, found, conditions)
     nodes = {part.cluster: tuple(part.nodes) for part in results}
-    return NodeReport(by, nodes, tuple(diagnosis.add_causes(faults)), tuple(rows))
+    return NodeReport(by, nodes, tuple(node_faults.add_causes(faults)), tuple(rows))
 
 
 def list_rows(results: NodeResults, faults: Sequence[Fault], conditions: Sequence[str] = ()) -> Iterator[NodeRow]:
@@ -166,7 +165,9 @@ def _group_summaries(results: NodeResults, faults: Sequence[Fault]) -> dict[tupl
         target = summary.series.destination
         peer = summary.series.service
         if results.by == ZONE:
-            found[zones[source], groups.describe(ZONE, zones[peer]) if peer else target, target].append(summary)
+            found[zones[source], node_faults.describe_group(ZONE, zones[peer]) if peer else target, target].append(
+                summary
+            )
         else:
             found[peer if peer in broken and source not in broken else source, target, target].append(summary)
     return found
@@ -180,6 +181,6 @@ def describe_untested(nodes: Sequence[Node]) -> Iterator[tuple[str, str]]:
             by_reason[node.untested].append(node)
     for code, found in by_reason.items():
         names = [node.name for node in found]
-        whole = [str(group) for group in groups.list_groups(nodes) if group.members == set(names)][:1]
+        whole = [str(group) for group in node_faults.list_groups(nodes) if group.members == set(names)][:1]
         place = f" (all of {whole[0]})" if whole and code in LOST else ""
         yield "?" if code in LOST else "~", f"not tested: {join_names(names)}{place}: {found[0].why_untested}"

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from meshkit.base.model.thresholds import MAX_LOSS
-from meshkit.probes.nodes.inventory import ATTRIBUTES, NODE, POOL, ZONE, Node
+from meshkit.probes.nodes.node_results import ATTRIBUTES, NODE, POOL, ZONE, Node
 
 FALSE_ALARMS = 0.001
 """Maximum probability that paths with the tolerated loss yield a suspect."""

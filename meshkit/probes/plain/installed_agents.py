@@ -1,27 +1,36 @@
-"""Install and remove the agents that run a schedule without a mesh."""
+"""Install and remove the agents that run a schedule without a mesh.
+
+The agent is one Helm release, and its schedule is another. The schedule contains the addresses that the other agents
+had at its installation. So ``describe_stale_addresses`` finds schedules that probe an address which the destination's
+agent no longer has.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from meshkit.base.config import config_files
 from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.kubernetes import MANAGED_SELECTOR
 from meshkit.base.model.changes import Deletion
+from meshkit.base.pod.keeper_addresses import list_hosts
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.probes.control import agent_program, agent_reader, probe_agent, schedules
+from meshkit.probes.control import agent_config_maps, agent_program, agent_reader, schedule_release
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBE_SELECTOR, PROBES_OBJECTS, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_name
-from meshkit.probes.plain import agents
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.settings import INTERNAL, PUBLIC
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.plain import plain_agents
+from meshkit.probes.plain.plain_agents import Agent
+from meshkit.probes.plain.plain_settings import INTERNAL, PUBLIC
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, ProbeSpec
 
 CHART = helm_releases.get_charts_directory() / "mesh-probe"
@@ -31,8 +40,8 @@ POD_KEYS = ("imagePython", "imagePullPolicy", "imagePullSecrets", "nodeSelector"
 USER_KEYS = (*POD_KEYS, "agent", "annotations", "monitoring", "networkPolicies")
 PERMISSIONS = (
     *(("create", resource, "") for resource in ("secrets", "configmaps", "services")),
-    *agents.EXEC,
-    *agents.PORT_FORWARD,
+    *plain_agents.EXEC,
+    *plain_agents.PORT_FORWARD,
     ("create", "deployments", "apps"),
     ("create", "rolebindings", "rbac.authorization.k8s.io"),
 )
@@ -61,7 +70,7 @@ def create_release(
     session: AnySession, cluster: Cluster, wanted: Sequence[ProbeSpec], given: Values | None, image: str
 ) -> ReleaseSpec:
     """Return the agent's release with the ``given`` values (default: the installed ones). Change nothing."""
-    agents.require_permissions(session, cluster, PERMISSIONS, "admin")
+    plain_agents.require_permissions(session, cluster, PERMISSIONS, "admin")
     agent_reader.read_schedule_map(session, cluster)  # don't replace a schedule of a newer format
     helm = session.helm(cluster.name)
     is_installed = bool(read_name(session, cluster))
@@ -90,15 +99,17 @@ def install(session: AnySession, cluster: Cluster, release: ReleaseSpec) -> Agen
     """Install or upgrade an agent, and wait until it runs."""
     kube = session.kube[cluster.name]
     ref = Ref("Deployment", PROBE_RELEASE, cluster.namespace)
-    probe_agent.create_config_maps(session, cluster, release.values)
+    agent_config_maps.create_config_maps(session, cluster, release.values)
     if kube.get(ref):
-        helm_releases.install(session, agents.TASK, cluster, release)
+        helm_releases.install(session, plain_agents.TASK, cluster, release)
     else:  # also if the release is up to date, and its Deployment was deleted
         helm_releases.require_own(session, cluster, release)
         session.helm(cluster.name).install(release.name, cluster.namespace, CHART, release.values, release.mark)
     pods = {cluster.name: PROBE_SELECTOR}
-    session.wait(agents.TASK, cluster.name, lambda: get_unready_reason(kube.get(ref), "probe agent"), pods=pods)
-    return agents.wait_for_agent(session, cluster, kube.get(ref) or {}, {"app": "mesh-probe", "release": PROBE_RELEASE})
+    session.wait(plain_agents.TASK, cluster.name, lambda: get_unready_reason(kube.get(ref), "probe agent"), pods=pods)
+    return plain_agents.wait_for_agent(
+        session, cluster, kube.get(ref) or {}, {"app": "mesh-probe", "release": PROBE_RELEASE}
+    )
 
 
 def create_schedule_values(cluster: Cluster, agent: ReleaseSpec) -> Values:
@@ -129,7 +140,7 @@ def remove(session: AnySession, cluster: Cluster, *, purge: bool = False) -> Non
     """Remove the schedule, the agent and its load balancer. ``purge`` also deletes the results."""
     kube = session.kube[cluster.name]
     delete_load_balancers(session, cluster)
-    schedules.uninstall(session, cluster)
+    schedule_release.uninstall(session, cluster)
     # An agent stores its last results when it stops, so its Role must outlast it.
     kube.delete(Ref("Deployment", PROBE_RELEASE, cluster.namespace))
 
@@ -137,9 +148,9 @@ def remove(session: AnySession, cluster: Cluster, *, purge: bool = False) -> Non
         pods = kube.list_metadata("Pod", cluster.namespace, selector=PROBE_SELECTOR)
         return "probe agent not stopped yet" if pods else ""
 
-    session.wait(agents.TASK, cluster.name, pending)
+    session.wait(plain_agents.TASK, cluster.name, pending)
     helm_releases.uninstall(session, cluster, PROBE_RELEASE)
-    selector = PROBES_OBJECTS if purge else probe_agent.ARCHIVE_SELECTOR
+    selector = PROBES_OBJECTS if purge else agent_config_maps.ARCHIVE_SELECTOR
     for metadata in kube.list_metadata("ConfigMap", cluster.namespace, selector=selector):
         kube.delete(Ref("ConfigMap", metadata["name"], cluster.namespace))
     kube.delete(Ref("Lease", SCHEDULE_RELEASE, cluster.namespace))
@@ -148,9 +159,34 @@ def remove(session: AnySession, cluster: Cluster, *, purge: bool = False) -> Non
 def has_objects(session: AnySession, cluster: Cluster, *, with_results: bool) -> bool:
     """Return whether ``remove`` would delete anything. Raise UsageError for a federation's agent."""
     kube = session.kube[cluster.name]
-    selector = PROBES_OBJECTS if with_results else probe_agent.ARCHIVE_SELECTOR
+    selector = PROBES_OBJECTS if with_results else agent_config_maps.ARCHIVE_SELECTOR
     return bool(read_name(session, cluster) or kube.list_metadata("ConfigMap", cluster.namespace, selector=selector))
 
 
 def _list_services(cluster: Cluster) -> dict[str, Ref]:
     return {via: Ref("Service", f"{PROBE_RELEASE}-{via}", cluster.namespace) for via in (INTERNAL, PUBLIC)}
+
+
+def describe_stale_addresses(session: AnySession) -> list[str]:
+    """Return a note for each cluster whose agent has a new address. Skip clusters that can't be read."""
+
+    def read_addresses(cluster: Cluster) -> Collection[str]:
+        kube = session.kube[cluster.name]
+        pods = kube.list("Pod", cluster.namespace, selector=PROBE_SELECTOR)
+        services = kube.list("Service", cluster.namespace, selector=MANAGED_SELECTOR)
+        hosts = (host for service in services for host in list_hosts(service))
+        return {*(pod["status"].get("podIP", "") for pod in pods), *hosts}
+
+    current, _ = session.try_each(read_addresses)
+    installed, _ = session.try_each(lambda cluster: schedule_release.read_schedule(session, cluster))
+    probed = {
+        (probe.series.destination, probe.target.host)
+        for schedule in filter(None, installed.values())
+        for probe in schedule.probes
+        if probe.series.probe == NETWORK and isinstance(probe.target, TcpTarget)
+    }
+    return [
+        f"{name}: probes go to {host}, which is no longer the agent's address; create the schedule again"
+        for name, host in sorted(probed)
+        if name in current and host not in current[name]
+    ]

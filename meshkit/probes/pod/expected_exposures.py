@@ -6,7 +6,7 @@ import json
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.prometheus import Labels, MetricFamily
-from meshkit.probes.pod.config_maps import ConfigMapClient
+from meshkit.probes.pod.config_map_client import ConfigMapClient
 
 INDEX = "meshkit-proxies"
 """The ConfigMap in Consul's namespace that lists a cluster's namespaces with proxies."""

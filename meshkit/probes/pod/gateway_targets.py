@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from meshkit.base.pod.keeper_addresses import Address
-from meshkit.probes.evaluation.layers import NETWORK
+from meshkit.probes.evaluation.connection_layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe

@@ -17,15 +17,15 @@ from urllib.parse import quote
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.pod.log import ProgramError, StatusError
 from meshkit.base.pod.pod_consul import ConsulClient, read_credentials
-from meshkit.probes.pod import config
+from meshkit.probes.pod import agent_config
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.transport.identity import CERTIFICATE, KEY, ROOTS
+from meshkit.probes.transport.tls_contexts import CERTIFICATE, KEY, ROOTS
 
 TIMEOUT_S = 10.0
 FORBIDDEN = (401, 403)
 
 
-def fetch(settings: config.CertificateSource) -> tuple[float, float]:
+def fetch(settings: agent_config.CertificateSource) -> tuple[float, float]:
     """Fetch and store the certificate and roots. Return the certificate's validity in Unix seconds.
 
     Errors contain no secrets.
@@ -50,7 +50,7 @@ def fetch(settings: config.CertificateSource) -> tuple[float, float]:
     return begin, end
 
 
-def _fetch_roots(settings: config.CertificateSource) -> str:
+def _fetch_roots(settings: agent_config.CertificateSource) -> str:
     # Other reads return old roots while a restarted server replays its log.
     response = _request(settings, "/v1/connect/ca/roots?consistent")
     try:
@@ -59,7 +59,7 @@ def _fetch_roots(settings: config.CertificateSource) -> str:
         raise UnreachableError("Consul did not return the CA roots") from error
 
 
-def _request(settings: config.CertificateSource, path: str) -> Any:
+def _request(settings: agent_config.CertificateSource, path: str) -> Any:
     credentials = partial(read_credentials, settings.ca, settings.token_file)
     try:
         return ConsulClient(settings.server, settings.server_name, credentials, TIMEOUT_S).request("GET", path)

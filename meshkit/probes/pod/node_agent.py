@@ -21,14 +21,13 @@ from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_server import Server, create_json_page
 from meshkit.base.pod.pod_tasks import Task
 from meshkit.probes.engine import Engine
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.mechanisms import dns
-from meshkit.probes.nodes.results import DNS, PEERS, compact
-from meshkit.probes.pod import responder
+from meshkit.probes.nodes.node_results import DNS, PEERS, compact_summary
+from meshkit.probes.pod import agent_responder
 from meshkit.probes.pod.node_protocol import CONTROL_PORT, create_json_server
 from meshkit.probes.probe import Probe, parse_probe
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 # The number of a schedule's latest probes that count, for shared targets and for each peer.
@@ -77,13 +76,13 @@ class NodeProber:
     def read_summaries(self) -> list[dict[str, Any]]:
         """Return the summary of each series as JSON."""
         with self._lock:
-            summaries = [compact(summary).as_json() for summary in self._totals.values()]
+            summaries = [compact_summary(summary).as_json() for summary in self._totals.values()]
             latest = {series: list(samples) for series, samples in self._latest.items()}
         for series, samples in latest.items():
             summary = Summary(series, time.time(), 0.0)
             for sample in samples:
                 summary.add(sample)
-            summaries.append(compact(summary).as_json())
+            summaries.append(compact_summary(summary).as_json())
         return summaries
 
     def _run(self, probes: Sequence[Probe], for_s: float | None, may_repeat: bool) -> None:  # noqa: FBT001
@@ -141,7 +140,7 @@ def serve(cluster: str, collector: str) -> int:
     """Run an agent until it is killed. ``collector`` is the name of the collector's Service, for a schedule."""
     prober = NodeProber()
     control = None if collector else create_control(prober)
-    public = responder.create_responder("", responder.PORT, cluster, {})
+    public = agent_responder.create_responder("", agent_responder.PORT, cluster, {})
     threading.Thread(target=public.serve_forever, name="responder", daemon=True).start()
     if control:
         control.serve_forever()

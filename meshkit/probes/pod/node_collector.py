@@ -1,7 +1,8 @@
 """Collect the results of a cluster's scheduled node agents, and tell each agent what to probe.
 
 Only the collector calls the API server. It accepts a report only with the UID of an agent's pod, and only for that
-pod's node.
+pod's node. It also serves the metrics, in which each node has two series for each target, whatever its number of
+peers.
 """
 
 from __future__ import annotations
@@ -20,15 +21,95 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.pod import keeper_addresses, pod_kubernetes, prometheus
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_server import create_json_page, create_server, create_text_page
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.nodes import inventory
-from meshkit.probes.nodes.inventory import SILENT, STARTING, Node
-from meshkit.probes.nodes.planning import NodePlan
-from meshkit.probes.nodes.results import NodeResults
-from meshkit.probes.pod import gateway_targets, node_metrics
+from meshkit.base.pod.prometheus import Labels, MetricFamily
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.nodes import node_faults, node_report, node_results
+from meshkit.probes.nodes.node_faults import Fault
+from meshkit.probes.nodes.node_plans import NodePlan
+from meshkit.probes.nodes.node_report import NodeReport, NodeRow
+from meshkit.probes.nodes.node_results import NODE, SILENT, STARTING, ZONE, Node, NodeResults
+from meshkit.probes.pod import gateway_targets
 from meshkit.probes.pod.node_protocol import CONTROL_PORT, METRICS_PORT, create_json_server
 from meshkit.probes.pod.periodic_tasks import PeriodicTask
-from meshkit.probes.probe import parse_probe
+from meshkit.probes.probe import Probe, add_labels, group_labels, parse_probe
+
+
+def list_families(results: NodeResults) -> list[MetricFamily]:
+    """Return the faults, the figures of each node or zone, and the untested nodes."""
+    own = (("src_cluster", results.cluster),)
+    faults = node_faults.find_faults(results)
+    zones = {node.name: node.zone for node in results.nodes}
+
+    def get_labels(name: str) -> Labels:
+        place = (("src_zone", name),) if results.by == ZONE else (("src_zone", zones[name]), ("src_node", name))
+        return *own, *place
+
+    report = NodeReport(results.by, {}, tuple(faults), tuple(node_report.list_rows(results, faults)))
+    allowed = report.list_allowed_faults()
+    culprits = _list_culprits([fault for fault in faults if fault not in allowed])
+    rows = [((*get_labels(row.name), ("target", row.target)), row) for row in report.rows]
+    untested = [
+        ((*own, ("src_zone", node.zone), ("src_node", node.name), ("reason", node.untested)), 1)
+        for node in results.nodes
+        if node.untested
+    ]
+    return [
+        MetricFamily(
+            "meshkit_node_fault_loss_ratio",
+            "gauge",
+            "Share of the probes that a culprit loses.",
+            list({(*own, *labels): loss for labels, loss in culprits}.items()),
+        ),
+        MetricFamily(
+            "meshkit_node_loss_ratio",
+            "gauge",
+            "Share of the latest probes that failed or lost a packet.",
+            [(labels, row.loss) for labels, row in rows],
+        ),
+        MetricFamily(
+            "meshkit_node_latency_seconds",
+            "gauge",
+            "Median latency of the latest probes.",
+            [(labels, row.median_s) for labels, row in rows if row.median_s is not None],
+        ),
+        MetricFamily(
+            "meshkit_node_expectation_met",
+            "gauge",
+            "Whether the latest probes meet an expectation.",
+            list(_list_verdicts(rows).items()),
+        ),
+        MetricFamily("meshkit_node_untested", "gauge", "Nodes that are not tested, with the reason.", untested),
+        MetricFamily("meshkit_nodes_tested", "gauge", "Nodes with results.", [(own, len(zones) - len(untested))]),
+    ]
+
+
+def add_user_labels(families: Sequence[MetricFamily], cluster: str, templates: Sequence[Probe]) -> list[MetricFamily]:
+    """Return all metrics with the labels of their entries, and a metric from which alerts copy these labels."""
+    added: dict[Labels, Labels] = {
+        (("src_cluster", cluster), ("target", series.destination)): labels
+        for series, labels in group_labels(templates).items()
+    }
+    info = MetricFamily("meshkit_node_labels", "gauge", "1 for each target with labels.", [(key, 1) for key in added])
+    return list(add_labels([*families, info], added))
+
+
+def _list_verdicts(rows: Sequence[tuple[Labels, NodeRow]]) -> dict[Labels, int]:
+    return {
+        (*labels, ("expectation", verdict.condition)): int(verdict.is_met)
+        for labels, row in rows
+        for verdict in row.verdicts
+    }
+
+
+def _list_culprits(faults: Sequence[Fault]) -> Iterator[tuple[Labels, float]]:
+    """Yield each culprit with each target. Leave out faults that result from others."""
+    for fault in faults:
+        if not fault.causes:
+            culprits = fault.nodes if fault.scope == NODE else (fault.name,)
+            for name in culprits:
+                for target in fault.targets:
+                    yield (("scope", fault.scope), ("culprit", name), ("target", target)), fault.loss
+
 
 MIN_LIST_S = 5.0
 LISTED_PER_S = 20.0
@@ -69,12 +150,12 @@ class NodeCollector:
         """Read the nodes and the agents' pods. Return the seconds until the next call."""
         reserved = self._settings.get("reserved_taints") or ()
         try:
-            nodes = [inventory.parse_node(item, reserved) for item in self._list_objects("/api/v1/nodes", "")]
+            nodes = [node_results.parse_node(item, reserved) for item in self._list_objects("/api/v1/nodes", "")]
             path = f"/api/v1/namespaces/{self._settings['namespace']}/pods"
             pods = [_trim_pod(pod) for pod in self._list_objects(path, self._settings["selector"])]
         except ProgramError as error:
             raise MeshkitError(f"can't list the nodes and their agents: {error}") from error
-        nodes = inventory.add_agents(nodes, pods)
+        nodes = node_results.add_agents(nodes, pods)
         running = {node.pod: node.name for node in nodes if node.pod}
         names = {pod["metadata"]["uid"]: name for pod in pods if (name := running.get(pod["metadata"]["name"]))}
         plan = NodePlan(nodes, self._templates)
@@ -100,7 +181,7 @@ class NodeCollector:
     def list_metrics(self) -> list[prometheus.MetricFamily]:
         """Return the metrics of all nodes."""
         results = self.get_results()
-        return node_metrics.add_user_labels(node_metrics.list_families(results), results.cluster, self._templates)
+        return add_user_labels(list_families(results), results.cluster, self._templates)
 
     def get_results(self) -> NodeResults:
         """Return the latest results. A node whose agent hasn't reported lately is untested."""
@@ -175,4 +256,4 @@ def _read_addresses(api: pod_kubernetes.ApiClient, namespace: str) -> dict[str, 
 def _trim_pod(pod: Mapping[str, Any]) -> dict[str, Any]:
     """Return a pod without its large parts."""
     metadata = {key: value for key, value in pod["metadata"].items() if isinstance(value, str)}
-    return {"metadata": metadata, "spec": {"nodeName": inventory.get_node_name(pod)}, "status": pod.get("status")}
+    return {"metadata": metadata, "spec": {"nodeName": node_results.get_node_name(pod)}, "status": pod.get("status")}

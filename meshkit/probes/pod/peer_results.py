@@ -16,12 +16,11 @@ from typing import Any
 from meshkit.base.errors import UnreachableError
 from meshkit.base.pod.pod_http import request
 from meshkit.base.pod.prometheus import Labels, MetricFamily
-from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.pod.recent import COLUMNS, OUTAGE
-from meshkit.probes.pod.request_errors import convert_errors
-from meshkit.probes.probe_report import TargetState, TargetStatus
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.pod.config_map_client import convert_errors
+from meshkit.probes.pod.recent_results import COLUMNS, OUTAGE
+from meshkit.probes.probe_report import Target, TargetState, TargetStatus, create_target_status
 from meshkit.probes.reasons import INCONCLUSIVE
-from meshkit.probes.target_status import Target, create_status
 
 TIMEOUT_S = 5.0
 OLD_S = 120.0
@@ -100,7 +99,7 @@ class PeerResults:
             keys = target, conceal(target)
             votes = {name: reached[key] for name, reached in agents.items() for key in keys if key in reached}
             if self._source in votes:
-                status = create_status(target, votes)
+                status = create_target_status(target, votes)
                 # If only other agents can't reach the target, it is up for this one.
                 statuses.append(replace(status, state="up") if votes[self._source] else status)
             else:

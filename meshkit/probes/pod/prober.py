@@ -1,6 +1,7 @@
 """Run the scheduled probes in a child process, so that storing and serving results never delays a probe.
 
-The child is the command ``run``. It ends when its stdin is closed, even if the daemon is killed.
+The child is the command ``run``. Its input is the request, and a further line whenever one of its secrets changes.
+Runs from the command line send the same input. The child ends when its stdin is closed, even if the daemon is killed.
 """
 
 from __future__ import annotations
@@ -10,17 +11,40 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
+from typing import Any
 
 from meshkit.base.pod.log import log_event
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.run_input import RunInput
-from meshkit.probes.pod.schedule import ProbeSchedule
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.agent_schedule import ProbeSchedule
 from meshkit.probes.transport.search_workers import ROOT
-from meshkit.probes.transport.secret_values import SecretReader
+from meshkit.probes.transport.secret_values import Readings, SecretReader
+
+
+class RunInput:
+    """A request, and a function that returns the current secrets of its probes."""
+
+    def __init__(self, request: Mapping[str, Any], get_secrets: Callable[[], Readings] = dict) -> None:
+        self._request = request
+        self._get_secrets = get_secrets
+        self._sent: Readings = {}
+
+    def create_first_line(self) -> bytes:
+        """Return the request."""
+        self._sent = self._get_secrets()
+        secrets = {"secrets": self._sent} if self._sent else {}
+        return json.dumps({**self._request, **secrets}).encode() + b"\n"
+
+    def send_update(self, send: Callable[[bytes], None]) -> None:
+        """Send the secrets if they have changed. Call this method after each line of output."""
+        current = self._get_secrets()
+        if current != self._sent:
+            self._sent = current
+            send(json.dumps({"secrets": current}).encode() + b"\n")
+
 
 WINDOW_S = 0.2
 """Length of the child's windows in seconds.

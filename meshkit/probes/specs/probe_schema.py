@@ -14,15 +14,14 @@ from meshkit.base.config.schema_base import Name, SchemaModel, create_validation
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.redaction import shorten
 from meshkit.probes.evaluation import expect as expectations
-from meshkit.probes.evaluation.layers import LAYERS
-from meshkit.probes.labels import parse_labels
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.mechanisms import NAMES
-from meshkit.probes.outages.settings import MAX_NEARBY, RESOLVE_AFTER_S, Webhook
-from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, MAX_RETRIES
+from meshkit.probes.outages.outage_settings import MAX_NEARBY, RESOLVE_AFTER_S, Webhook
+from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, MAX_RETRIES, parse_labels
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.specs import probe_fields
-from meshkit.probes.specs.probe_secrets import is_expected_secret
+from meshkit.probes.specs.probe_fields import is_expected_secret
 
 MECHANISMS = tuple(name for name in NAMES if name != "echo")
 """The mechanisms that an entry can use. ``echo`` is only for probes of the mesh layer."""

@@ -13,11 +13,11 @@ from typing import Any
 
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import packet_timestamps
-from meshkit.probes.transport.loop import READ, Wait
-from meshkit.probes.transport.names import Address
-from meshkit.probes.transport.route import DirectRoute
-from meshkit.probes.transport.sockets import bind_source, create_socket
+from meshkit.probes.transport import timed_sockets
+from meshkit.probes.transport.host_names import Address
+from meshkit.probes.transport.probe_loop import READ, Wait
+from meshkit.probes.transport.probe_route import DirectRoute
+from meshkit.probes.transport.timed_sockets import bind_source, create_socket
 
 MAX_SIZE = 65535
 
@@ -29,13 +29,13 @@ class Datagram:
         family, self._target = address
         self._socket = create_socket(family, socket.SOCK_DGRAM)
         self._sent_stamp = self._stamp = 0
-        self._sent = self._received = packet_timestamps.read_clocks()
+        self._sent = self._received = timed_sockets.read_clocks()
         try:
             if route and route.source:
                 bind_source(self._socket, route.source)
             if sys.platform == "linux":
-                packet_timestamps.enable(self._socket)
-                packet_timestamps.enable_error_queue(self._socket)
+                timed_sockets.enable_timestamps(self._socket)
+                timed_sockets.enable_error_queue(self._socket)
             else:
                 # By default, macOS sends at most 9,216 bytes (net.inet.udp.maxdgram).
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MAX_SIZE)
@@ -50,7 +50,7 @@ class Datagram:
 
     def send(self, data: bytes) -> None:
         """Send the request. Raise OSError if the kernel rejects it."""
-        self._sent = packet_timestamps.read_clocks()
+        self._sent = timed_sockets.read_clocks()
         try:
             if sys.platform == "linux":
                 self._socket.sendto(data, self._target)
@@ -65,20 +65,20 @@ class Datagram:
         while True:
             yield self._socket.fileno(), READ, 0.0
             self._read_reports()
-            message = packet_timestamps.receive(self._socket, MAX_SIZE)
+            message = timed_sockets.receive(self._socket, MAX_SIZE)
             if message is None:
                 continue
-            self._received = packet_timestamps.read_clocks()
+            self._received = timed_sockets.read_clocks()
             self._stamp = message.stamp
             same = tuple(message.address[:2]) == tuple(self._target[:2])
             return message.data, "" if same else str(message.address[0])
 
     def measure(self, record: Sample) -> None:
         """Record the round trip from the request to the last received datagram."""
-        packet_timestamps.record_round_trip(record, self._sent, self._sent_stamp, self._received, self._stamp)
+        timed_sockets.record_round_trip(record, self._sent, self._sent_stamp, self._received, self._stamp)
 
     def _read_reports(self) -> None:
-        while (message := packet_timestamps.receive_report(self._socket, 0)) is not None:
+        while (message := timed_sockets.receive_report(self._socket, 0)) is not None:
             report = message.report
             if report is not None and report.reason:
                 raise ProbeFailed(report.reason, f"ICMP error from {report.reporter}" if report.reporter else "")

@@ -18,10 +18,10 @@ from contextlib import suppress
 from typing import Any
 
 from meshkit.probes.reasons import OK, ProbeFailed
-from meshkit.probes.transport import packet_timestamps, packets
-from meshkit.probes.transport.loop import Loop
-from meshkit.probes.transport.names import Address
-from meshkit.probes.transport.sockets import bind_source, create_socket
+from meshkit.probes.transport import icmp_packets, timed_sockets
+from meshkit.probes.transport.host_names import Address
+from meshkit.probes.transport.probe_loop import Loop
+from meshkit.probes.transport.timed_sockets import bind_source, create_socket
 
 NONCE_LENGTH = 16
 MIN_SIZE = 2 + NONCE_LENGTH
@@ -51,7 +51,7 @@ class Ping:
         self.key = key or self
         self.target = target
         self.payload = payload
-        self.sent = self.received = packet_timestamps.read_clocks()
+        self.sent = self.received = timed_sockets.read_clocks()
         self.number = -1
         self.stamps = [0, 0]
         self.reason = ""
@@ -66,14 +66,14 @@ class PingSocket:
         self, loop: Loop, family: socket.AddressFamily, *, dont_fragment: bool = False, source: str = ""
     ) -> None:
         self._loop = loop
-        self._version = packets.V4 if family == socket.AF_INET else packets.V6
+        self._version = icmp_packets.V4 if family == socket.AF_INET else icmp_packets.V6
         self._family = family
         self._sequence = secrets.randbelow(1 << 16)
         self._pending: dict[int, Ping] = {}
         self._numbers: dict[int, Ping] = {}
         self._number = 0
         self.kind, self._socket = _open(family)
-        self._has_ip_header = self._version == packets.V4 and (self.kind == "raw" or sys.platform != "linux")
+        self._has_ip_header = self._version == icmp_packets.V4 and (self.kind == "raw" or sys.platform != "linux")
         try:
             if source:
                 bind_source(self._socket, source)
@@ -96,9 +96,9 @@ class PingSocket:
                 self._socket.setsockopt(socket.SOL_SOCKET, force, BUFFER)
             except PermissionError:
                 self._socket.setsockopt(socket.SOL_SOCKET, plain, BUFFER)
-        packet_timestamps.enable(self._socket, numbered=True)
+        timed_sockets.enable_timestamps(self._socket, numbered=True)
         if self.kind == "ping":
-            packet_timestamps.enable_error_queue(self._socket)
+            timed_sockets.enable_error_queue(self._socket)
             if not is_bound:
                 self._socket.bind(("", 0))
             return int(self._socket.getsockname()[1])
@@ -120,12 +120,12 @@ class PingSocket:
         balance = (0xFFFF - sequence).to_bytes(2, "big")
         payload = (balance + (nonce or os.urandom(NONCE_LENGTH))).ljust(size, b"\x00")
         ping = Ping(key, target[0], payload)
-        head = struct.pack("!BBHHH", packets.ECHO[self._version], 0, 0, self._ident, sequence)
-        message = head[:2] + packets.calculate_checksum(head + payload).to_bytes(2, "big") + head[4:] + payload
+        head = struct.pack("!BBHHH", icmp_packets.ECHO[self._version], 0, 0, self._ident, sequence)
+        message = head[:2] + icmp_packets.calculate_checksum(head + payload).to_bytes(2, "big") + head[4:] + payload
         control = [(*HOP_LIMIT[self._family], struct.pack("i", hops))] if hops else []
         self._pending[sequence] = self._numbers[self._number] = ping
         ping.number = self._number
-        ping.sent = packet_timestamps.read_clocks()
+        ping.sent = timed_sockets.read_clocks()
         self._number = (self._number + 1) & 0xFFFFFFFF
         if self.kind == "ping":  # else the ICMP error of an earlier packet would make sendmsg fail
             self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -153,50 +153,50 @@ class PingSocket:
         self._read_reports()
         self._numbers.clear()
         self._number = 0
-        packet_timestamps.enable(self._socket)
-        packet_timestamps.enable(self._socket, numbered=True)
+        timed_sockets.enable_timestamps(self._socket)
+        timed_sockets.enable_timestamps(self._socket, numbered=True)
 
     def _serve(self) -> None:
         self._read_reports()
         for _ in range(PER_TURN):
             try:
-                message = packet_timestamps.receive(self._socket, MAX_PACKET_SIZE)
+                message = timed_sockets.receive(self._socket, MAX_PACKET_SIZE)
             except OSError:
                 continue  # _read_reports has handled this error
             if message is None:
                 return
             data = message.data
             if self._has_ip_header:
-                data = packets.remove_ipv4_header(data)
+                data = icmp_packets.remove_ipv4_header(data)
             self._handle_message(data, message)
 
-    def _handle_message(self, data: bytes, message: packet_timestamps.Message) -> None:
-        echo = packets.parse_echo(data, packets.ECHO_REPLY[self._version])
+    def _handle_message(self, data: bytes, message: timed_sockets.Message) -> None:
+        echo = icmp_packets.parse_echo(data, icmp_packets.ECHO_REPLY[self._version])
         if echo is not None:
             ping = self._pending.get(echo.sequence) if echo.ident == self._ident else None
             if ping is not None and message.address[0] == ping.target:
-                ping.received = packet_timestamps.read_clocks()
+                ping.received = timed_sockets.read_clocks()
                 ping.stamps[1] = message.stamp
                 self._finish(ping, OK if echo.payload == ping.payload else "reply_garbage", message.address[0])
             return
-        error = packets.parse_error(self._version, data)
-        if error is not None and error.protocol in (packets.ICMP, packets.ICMPV6):
+        error = icmp_packets.parse_error(self._version, data)
+        if error is not None and error.protocol in (icmp_packets.ICMP, icmp_packets.ICMPV6):
             self._handle_error(error.original, error.reason, error.mtu, message.address[0], message.stamp)
 
     def _handle_error(self, original: bytes, reason: str, mtu: int, reporter: str, stamp: int) -> None:
         """Handle an ICMP error. ``original`` is the start of the packet that caused it."""
-        request = packets.parse_echo(original, packets.ECHO[self._version])
+        request = icmp_packets.parse_echo(original, icmp_packets.ECHO[self._version])
         ping = self._pending.get(request.sequence) if request and request.ident == self._ident else None
         if request is None or ping is None or not ping.payload.startswith(request.payload[:MIN_SIZE]):
             return
-        ping.received = packet_timestamps.read_clocks()
+        ping.received = timed_sockets.read_clocks()
         ping.stamps[1] = stamp
         ping.mtu = mtu
         self._finish(ping, reason, reporter)
 
     def _read_reports(self) -> None:
         for _ in range(PER_TURN):
-            message = packet_timestamps.receive_report(self._socket, MAX_PACKET_SIZE)
+            message = timed_sockets.receive_report(self._socket, MAX_PACKET_SIZE)
             if message is None or message.report is None:
                 return
             report = message.report
@@ -214,7 +214,7 @@ class PingSocket:
 
 
 def _open(family: socket.AddressFamily) -> tuple[str, socket.socket]:
-    protocol = packets.ICMP if family == socket.AF_INET else packets.ICMPV6
+    protocol = icmp_packets.ICMP if family == socket.AF_INET else icmp_packets.ICMPV6
     for kind, style in (("raw", socket.SOCK_RAW), ("ping", socket.SOCK_DGRAM)):
         try:
             return kind, create_socket(family, style, protocol)

@@ -21,7 +21,7 @@ from typing import Any, Protocol, TypeVar
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
 from meshkit.probes.transport import patterns
 from meshkit.probes.transport.backoff import Backoff
-from meshkit.probes.transport.loop import Expired, Wait, wait_until
+from meshkit.probes.transport.probe_loop import Expired, Wait, wait_until
 
 QUICK_S = 0.01
 MAX_CPU_S = 0.5

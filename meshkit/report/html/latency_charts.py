@@ -13,14 +13,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK, Link
-from meshkit.probes.evaluation.stats import RELATIVE_ERROR, Sketch
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.outages import texts
-from meshkit.probes.outages.outage import Outage
+from meshkit.probes.evaluation.connection_layers import LAYERS, MESH, NETWORK, Link
+from meshkit.probes.evaluation.probe_summary import RELATIVE_ERROR, Sketch, Summary
+from meshkit.probes.outages import outage_texts
+from meshkit.probes.outages.outage_records import Outage
 from meshkit.report.formatting import NOTHING, count, format_difference, format_duration, format_share
 from meshkit.report.html.markup import Content, Markup, tag
-from meshkit.report.probes.tables import BROKEN, QUANTILES
+from meshkit.report.probes.probe_text_tables import BROKEN, QUANTILES
 
 STEPS = 7
 """Number of latency colors in style.css."""
@@ -244,7 +243,7 @@ def _mark_outage(outage: Outage, span: Span) -> Markup:
     scale = WIDTH / ((span[1] - span[0]) or 1.0)
     left = min(max((outage.began - span[0]) * scale, 0.0), WIDTH - MIN_OUTAGE_WIDTH)
     right = min(((outage.recovered or span[1]) - span[0]) * scale, WIDTH)
-    title = tag("title", f"{texts.format_times(outage, span[1])}: {outage.layer} {outage.kind}")
+    title = tag("title", f"{outage_texts.format_times(outage, span[1])}: {outage.layer} {outage.kind}")
     kind = "outage" if outage.severity == "critical" else "outage minor"
     return tag("rect", title, class_=kind, x=left, width=max(right - left, MIN_OUTAGE_WIDTH), height=float(HEIGHT))
 

@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from meshkit.base.model.thresholds import MAX_LOSS
-from meshkit.probes.nodes.fault import Fault
-from meshkit.probes.nodes.inventory import LOST, NODE, Node
+from meshkit.probes.nodes.node_faults import Fault
 from meshkit.probes.nodes.node_report import NO_ZONE, NodeReport, NodeRow, describe_untested
+from meshkit.probes.nodes.node_results import LOST, NODE, Node
 from meshkit.report.formatting import NOTHING, count, format_time
 from meshkit.report.html.markup import (
     Content,
@@ -24,7 +24,7 @@ from meshkit.report.html.markup import (
     table,
     tag,
 )
-from meshkit.report.probes import nodes as text
+from meshkit.report.probes import node_formats
 
 MAX_NODES = 200
 """Maximum number of nodes in a table. Those with problems come first."""
@@ -39,7 +39,10 @@ def as_html(report: NodeReport) -> str:
     if not report.has_failures and not report.is_complete:
         mark = "!"
         verdict = "some nodes have no results"
-    lines = [*text.describe_unmet(report), *(f"{name}: no results: {why}" for name, why in report.missing.items())]
+    lines = [
+        *node_formats.describe_unmet(report),
+        *(f"{name}: no results: {why}" for name, why in report.missing.items()),
+    ]
     return render_page(
         title,
         f"probes from nodes · {format_time(report.ended)}",
@@ -69,7 +72,7 @@ def _list_faults(report: NodeReport, cluster: str) -> Markup:
 
 def _create_tables(report: NodeReport, cluster: str) -> Markup:
     """Return a table of a cluster's zones, and one of its nodes. The figures are in the one that ``by`` names."""
-    targets, rows = text.create_grid(report, cluster)
+    targets, rows = node_formats.create_grid(report, cluster)
     marks = _get_marks(report, cluster, is_probed=bool(rows))
     nodes = sorted(report.nodes[cluster], key=lambda node: (WORST_FIRST.index(marks[node.name]), node.zone, node.name))
     zones: dict[str, list[Node]] = defaultdict(list)
@@ -134,4 +137,4 @@ def _count_problems(marks: Sequence[str]) -> str:
 
 
 def _cell(row: NodeRow | None) -> Content:
-    return tag("span", text.format_cell(row), class_="bad" if row and row.loss > MAX_LOSS else "")
+    return tag("span", node_formats.format_cell(row), class_="bad" if row and row.loss > MAX_LOSS else "")

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
+from meshkit.probes.evaluation.connection_layers import LAYERS, Link, sort_probes
 from meshkit.probes.evaluation.expect import REFUSED, Verdict
-from meshkit.probes.evaluation.layers import LAYERS, Link, sort_probes
-from meshkit.probes.evaluation.stats import COARSE, RELATIVE_ERROR
-from meshkit.probes.evaluation.summary import LATE_S, Summary
-from meshkit.probes.outages import texts
+from meshkit.probes.evaluation.probe_summary import COARSE, LATE_S, RELATIVE_ERROR, Summary
+from meshkit.probes.outages import outage_texts
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import OK, REASONS
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.report.formatting import (
     NOTHING,
     count,
@@ -52,9 +51,16 @@ from meshkit.report.html.markup import (
     table,
     tag,
 )
-from meshkit.report.probes import budgets
-from meshkit.report.probes.remarks import list_problems, summarize
-from meshkit.report.probes.tables import BROKEN, QUANTILES, UNHEALTHY, choose_main, describe_layers, get_clock
+from meshkit.report.probes import probe_text_tables
+from meshkit.report.probes.probe_remarks import list_problems, summarize
+from meshkit.report.probes.probe_text_tables import (
+    BROKEN,
+    QUANTILES,
+    UNHEALTHY,
+    choose_main,
+    describe_layers,
+    get_clock,
+)
 
 
 def as_html(report: ProbeReport) -> str:
@@ -82,7 +88,7 @@ def as_html(report: ProbeReport) -> str:
         [badge(mark, summarize(report)), facts(_facts(report))],
         section("Outages", list_outages(report)),
         section("Problems", findings(problems)),
-        section("Error budgets", table(*budgets.as_table(report))),
+        section("Error budgets", table(*probe_text_tables.as_budget_table(report))),
         section("Latency", create_matrix(report, anchors)) if anchors else None,
         section("Pairs", tag("div", buttons, class_="tools"), list_pairs(report, anchors)) if anchors else None,
         section("Failures", list_failures(report)),
@@ -391,11 +397,11 @@ def list_outages(report: ProbeReport) -> Markup:
     items = []
     for outage in sorted(report.outages, key=lambda each: (each.ended is None, each.began), reverse=True):
         content = [
-            tag("b", texts.format_paths(outage.lowest)),
-            f" {texts.describe_fault(outage, has_mesh=bool(report.federation))}",
-            *(tag("small", line) for line in texts.list_details(outage, report.ended)),
+            tag("b", outage_texts.format_paths(outage.lowest)),
+            f" {outage_texts.describe_fault(outage, has_mesh=bool(report.federation))}",
+            *(tag("small", line) for line in outage_texts.list_details(outage, report.ended)),
         ]
-        times, bracket, duration = texts.format_times(outage, report.ended).partition("(")
+        times, bracket, duration = outage_texts.format_times(outage, report.ended).partition("(")
         title = times + bracket + duration.replace(" ", "\N{NO-BREAK SPACE}")
-        items.append(finding(texts.SIGNS[outage.severity], title, content))
+        items.append(finding(outage_texts.SIGNS[outage.severity], title, content))
     return findings(items)

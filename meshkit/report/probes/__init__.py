@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from meshkit.report.probes.csv_report import as_csv
-from meshkit.report.probes.json_report import as_json
-from meshkit.report.probes.junit import as_junit
-from meshkit.report.probes.live import live
-from meshkit.report.probes.remarks import remarks
-from meshkit.report.probes.tables import as_tables
+from meshkit.report.probes.probe_formats import as_csv, as_json, as_junit
+from meshkit.report.probes.probe_remarks import remarks
+from meshkit.report.probes.probe_text_tables import as_tables
+from meshkit.report.probes.watch_view import live
 
 __all__ = ["as_csv", "as_json", "as_junit", "as_tables", "live", "remarks"]

@@ -20,11 +20,11 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import runs
-from meshkit.probes.evaluation.layers import NETWORK
+from meshkit.probes.control import agent_runs
+from meshkit.probes.evaluation.connection_layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.services.expose.isolation_outcomes import (
     ALLOWED,
     ANNOTATION,
@@ -135,8 +135,8 @@ def _test(
     )
     if not probes:
         return dict.fromkeys(imports, UNKNOWN), "no proxy is ready"
-    length = runs.RunLength(count=ATTEMPTS, may_repeat=False)
-    windows, missing = runs.collect_windows(context, runs.ProbePlan({dc.name: probes}), length)
+    length = agent_runs.RunLength(count=ATTEMPTS, may_repeat=False)
+    windows, missing = agent_runs.collect_windows(context, agent_runs.ProbePlan({dc.name: probes}), length)
     tried = {(each.series.destination, each.series.service) for each in windows if each.sent}
     connected = {(each.series.destination, each.series.service) for each in windows if CONNECTED & {*each.reasons}}
 

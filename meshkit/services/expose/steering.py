@@ -13,7 +13,7 @@ from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.probes.control import command_records
+from meshkit.probes.control import recorded_changes
 from meshkit.services.expose import exposures, namespaces, proxy_config, proxy_status, traffic_rules
 from meshkit.services.expose.pod.proxy_names import ALL, DRAINED, NO_PODS, READY
 from meshkit.services.expose.traffic_rules import Rules
@@ -145,7 +145,7 @@ class Steering:
     def _apply(self, context: Context, rules: Rules, command: str) -> None:
         version = traffic_rules.write(context, self._copies, rules, self._places).version
         if rules != self._rules:
-            command_records.record_command(context, command)
+            recorded_changes.record_command(context, command)
 
         def find_drained() -> str:
             statuses, _ = proxy_status.read_places(context, self._places)

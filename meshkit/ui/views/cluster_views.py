@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
 from meshkit.base.platforms.platform_catalog import get_platform
-from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement, Path
+from meshkit.diagnosis.health.path_results import MIN_FAILURES, Measurement, Path
 from meshkit.mesh.consul.consul_names import SERVER_CERT
-from meshkit.probes.nodes import diagnosis
-from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes import node_faults
+from meshkit.probes.nodes.node_faults import Fault
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.reasons import REASONS, UNCHECKED
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period, format_share
 from meshkit.report.html.latency_charts import format_date
 from meshkit.report.html.markup import SHOWN, Content, Markup, bar, scroll, section, sign, table, tag
@@ -90,7 +90,7 @@ def _nodes(seen: Overview, name: str) -> Content:
 def _get_node_report(clusters: Mapping[str, Cluster], name: str) -> NodeReport | None:
     """Return a cluster's report, in which faults name their possible causes in other clusters."""
     own = clusters[name].nodes.value
-    return replace(own, faults=tuple(diagnosis.add_causes(_list_faults(clusters)))) if own else None
+    return replace(own, faults=tuple(node_faults.add_causes(_list_faults(clusters)))) if own else None
 
 
 def _list_faults(clusters: Mapping[str, Cluster]) -> list[Fault]:

@@ -10,10 +10,10 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
-from meshkit.diagnosis.health.paths import Path
+from meshkit.diagnosis.health.path_results import Path
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.report.formatting import NOTHING, count, format_duration, format_share

@@ -13,7 +13,7 @@ from fuzz.targets import yaml_files
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation.mesh_yaml import build, template
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 
 GOOD = "datacenters:\n  aks: &aks {context: aks, servers: 3}\n  eks:\n    context: eks\n"
 
@@ -98,7 +98,7 @@ def test_wrong_quotes_have_a_hint(tmp_path: Path, line: str, hint: str) -> None:
 def test_error_counts_too_many_probes(tmp_path: Path) -> None:
     (tmp_path / "probes.yaml").write_text("probes:\n" + "".join(f"- {{name: p{n}, service: a}}\n" for n in range(2501)))
     with pytest.raises(UsageError, match=r"1 to 2500 entries.*but the list has 2501 entries"):
-        probes.load(tmp_path / "probes.yaml", ["aks", "eks"])
+        probes_file.load(tmp_path / "probes.yaml", ["aks", "eks"])
 
 
 def test_written_file_keeps_ambiguous_text(tmp_path: Path) -> None:

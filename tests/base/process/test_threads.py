@@ -28,7 +28,7 @@ READ_RESULTS = {
     "probes/transport/search_workers.py": "the probe reads the future, unless it has already failed with a timeout",
     "diagnosis/trace/exposed/pod/connect_program.py": "it reads all results, and the first exception ends the program",
     "diagnosis/trace/exposed/pod/request_program.py": "it reads all results, and the first exception ends the program",
-    "probes/pod/proxy_statuses.py": "it reads all results, and the first exception fails the page",
+    "probes/pod/agent_pages.py": "it reads all results, and the first exception fails the page",
     "services/expose/pod/direct_tests.py": "it reads all results, and the first exception fails the page",
     "diagnosis/trace/plain/pod/program.py": "it reads all futures, and the first exception ends the program",
 }
@@ -36,7 +36,7 @@ READ_RESULTS = {
 
 IGNORE_EXCEPTIONS = {
     "diagnosis/capture/rare_links.py": "scapy raises any type for an invalid packet, which is counted as skipped",
-    "probes/transport/loop.py": "it closes a probe whose result is already recorded",
+    "probes/transport/probe_loop.py": "it closes a probe whose result is already recorded",
 }
 
 

@@ -20,8 +20,8 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, 
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.probes.pod import config, mesh_certificate
-from meshkit.probes.pod.config_maps import ConfigMapClient
+from meshkit.probes.pod import agent_config, mesh_certificate
+from meshkit.probes.pod.config_map_client import ConfigMapClient
 
 Call = Callable[[str, Path], object]
 POD = "/api/v1/namespaces/consul/pods/pod"
@@ -59,12 +59,12 @@ def ask_consul(url: str, ca: Path) -> None:
 
 def agent_reads_config_map(url: str, ca: Path) -> None:
     ca.with_name("token").write_text("t")
-    source = config.ConfigMapSource(namespace="consul", server=url, service_account=str(ca.parent))
+    source = agent_config.ConfigMapSource(namespace="consul", server=url, service_account=str(ca.parent))
     ConfigMapClient(source).get("one")
 
 
 def agent_asks_consul(url: str, ca: Path) -> None:
-    mesh_certificate.fetch(config.CertificateSource(url, "", str(ca), "", "web", str(ca.parent)))
+    mesh_certificate.fetch(agent_config.CertificateSource(url, "", str(ca), "", "web", str(ca.parent)))
 
 
 CALLS = [get_pod, run_command, forward_port, ask_consul, agent_reads_config_map, agent_asks_consul]

@@ -101,8 +101,8 @@ def test_logged_line_numbers_are_those_of_source(tmp_path):
 
     done = run_python("-IS", "agent.zip", "collect", "--config", "missing.json", cwd=tmp_path)
 
-    number = re.findall(rb"meshkit/probes/pod/main.py:(\d+) in", done.stderr)[-1]
-    lines = (PACKAGE / "probes/pod/main.py").read_text().splitlines()
+    number = re.findall(rb"meshkit/probes/pod/agent_commands.py:(\d+) in", done.stderr)[-1]
+    lines = (PACKAGE / "probes/pod/agent_commands.py").read_text().splitlines()
     assert "node_collector.serve(" in lines[int(number) - 1]
 
 

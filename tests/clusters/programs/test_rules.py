@@ -31,7 +31,7 @@ from meshkit.lab import images as lab_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.charts.official import network_objects
 from meshkit.probes.node_control.node_agents import NodeAgents
-from meshkit.probes.plain.temporary_agents import TemporaryAgents
+from meshkit.probes.plain.plain_agents import TemporaryAgents
 from meshkit.services.exports import workloads
 from meshkit.services.expose import proxy_objects
 from meshkit.services.observer import workloads as observer_workloads
@@ -158,8 +158,8 @@ BUILDERS = {
         lambda: add_to_foreign_pod(trace_containers._create_container(SOURCE_POD, IMAGE, 1)),
     ),
     "stand-in": ("diagnosis/trace/plain/collect/containers.py", create_stand_in),
-    "temporary agent": ("probes/plain/temporary_agents.py", lambda: create_temporary_agent(net_raw=False)),
-    "temporary agent for paths": ("probes/plain/temporary_agents.py", lambda: create_temporary_agent(net_raw=True)),
+    "temporary agent": ("probes/plain/plain_agents.py", lambda: create_temporary_agent(net_raw=False)),
+    "temporary agent for paths": ("probes/plain/plain_agents.py", lambda: create_temporary_agent(net_raw=True)),
     "node agent": ("probes/node_control/node_agents.py", create_node_agent),
     "proxies": (
         "services/expose/proxy_objects.py",

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.shop import Shop
 from meshkit.base.errors import ForbiddenError
-from meshkit.diagnosis.health.doctor import examine
+from meshkit.diagnosis.health.federation_issues import examine
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.issues import DoctorReport
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
@@ -92,9 +92,9 @@ def test_examine_is_incomplete_if_a_part_fails(shop: Shop, monkeypatch: pytest.M
     def refuse(*_: Any, **__: Any) -> None:
         raise ForbiddenError("permission denied")
 
-    monkeypatch.setattr("meshkit.diagnosis.health.doctor._trace", lambda *_: (diagnose(shop.trace()), []))
+    monkeypatch.setattr("meshkit.diagnosis.health.federation_issues._trace", lambda *_: (diagnose(shop.trace()), []))
     assert examined(shop).is_complete
-    monkeypatch.setattr(f"meshkit.diagnosis.health.doctor.{part}", refuse)
+    monkeypatch.setattr(f"meshkit.diagnosis.health.federation_issues.{part}", refuse)
     found = examined(shop)
 
     assert not found.is_complete

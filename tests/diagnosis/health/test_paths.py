@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import UnreachableError
-from meshkit.diagnosis.health.paths import AgentResults, Path, evaluate_paths
-from meshkit.probes.pod.recent import COLUMNS
+from meshkit.diagnosis.health.path_results import AgentResults, Path, evaluate_paths
+from meshkit.probes.pod.recent_results import COLUMNS
 
 HEALTHY = {"at": 990.0, "sent": 60, "failed": 0, "failing": 0, "since": 0.0, "reason": "", "median_s": 0.07}
 

@@ -7,10 +7,9 @@ import pytest
 
 from mesh.checks.test_federation_checks import BROKEN, with_consul, with_eks
 from meshkit.base.model.federation_state import LinkState
-from meshkit.diagnosis.health.catalog import CHECKS
-from meshkit.diagnosis.health.evaluator import evaluate
-from meshkit.diagnosis.health.observation import Observation
-from meshkit.diagnosis.health.paths import AgentResults, Path
+from meshkit.diagnosis.health.health_evaluator import CHECKS, evaluate
+from meshkit.diagnosis.health.health_observation import Observation
+from meshkit.diagnosis.health.path_results import AgentResults, Path
 from meshkit.report import check_output, status_output
 
 LINK = "remote_server_unhealthy"

@@ -25,8 +25,7 @@ from meshkit.base.model.federation_state import (
     ServiceFailover,
 )
 from meshkit.base.model.problems import Problem
-from meshkit.diagnosis.health.gateway_limits import Refusals
-from meshkit.diagnosis.health.gateway_limits import add as add_refusals
+from meshkit.diagnosis.health.health_reader import Refusals, add_refusals
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.federation_checks import CONVERGENCE, FEDERATION_CHECKS

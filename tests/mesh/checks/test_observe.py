@@ -15,8 +15,8 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import FederationState, LostNode, ServerState
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.health.evaluator import evaluate
-from meshkit.diagnosis.health.observation import Observation
+from meshkit.diagnosis.health.health_evaluator import evaluate
+from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.mesh.checks import health_check, link_checks
 from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.mesh.federation import runner

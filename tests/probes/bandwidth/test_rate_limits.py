@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.probes.bandwidth import limits, proxies
-from meshkit.probes.bandwidth.results import Evidence, Latency, Measurement
+from meshkit.probes.bandwidth import bandwidth_report, transfers
+from meshkit.probes.bandwidth.bandwidth_report import Evidence, Latency, Measurement
 
 SIDECAR = "the probe's sidecar in aks"
 
@@ -62,16 +62,16 @@ CASES = {
 
 @pytest.mark.parametrize(("tests", "expected"), CASES.values(), ids=CASES)
 def test_limit_follows_from_evidence(tests, expected):
-    found = [each.limit for each in limits.add_limits(tests, is_mesh=False)]
+    found = [each.limit for each in bandwidth_report.add_limits(tests, is_mesh=False)]
     assert [limit.kind + "?" * limit.is_inferred for limit in found] == expected.split()
     assert all(limit.reason for limit in found)
 
 
 def test_own_cap_on_bytes_in_flight_is_not_blamed_on_the_path():
-    (test,) = limits.add_limits([measure(8, 5000)], is_mesh=True)
+    (test,) = bandwidth_report.add_limits([measure(8, 5000)], is_mesh=True)
     assert test.limit.kind == "cap"
 
 
 @pytest.mark.parametrize("lines", [[], ["sh: cat: not found"], ["1.5 2.5", "Tcp: RetransSegs", "Tcp: 3"]])
 def test_incomplete_counters_of_a_proxy_are_ignored(lines):
-    assert proxies.parse_counters(lines) is None
+    assert transfers.parse_counters(lines) is None

@@ -15,11 +15,11 @@ import pytest
 from fakes.local_pods import LocalPods
 from linux_only import needs_linux
 from meshkit.base.events import ignore
-from meshkit.probes.bandwidth import proxies, transfers
-from meshkit.probes.bandwidth.pod import receiver, sender, wire
-from meshkit.probes.bandwidth.proxies import Container, Proxy
-from meshkit.probes.bandwidth.results import MESH
-from meshkit.probes.bandwidth.settings import Settings
+from meshkit.probes.bandwidth import transfers
+from meshkit.probes.bandwidth.bandwidth_report import MESH
+from meshkit.probes.bandwidth.bandwidth_settings import Settings
+from meshkit.probes.bandwidth.pod import transfer_receiver, transfer_sender, transfer_sockets
+from meshkit.probes.bandwidth.transfers import Container, Proxy
 
 pytestmark = needs_linux("TCP_INFO and /proc")
 
@@ -102,8 +102,10 @@ def test_load_stops_at_its_time(path):
 
 
 def test_mesh_ignores_the_senders_counters_and_names_unreadable_proxies(path, monkeypatch):
-    monkeypatch.setattr(proxies, "SCRIPT", proxies.SCRIPT.replace("[0-9]*", "$$"))  # a container has few processes
-    monkeypatch.setattr(proxies, "TIMEOUT_S", WAIT_S)
+    monkeypatch.setattr(
+        transfers, "COUNTERS_SCRIPT", transfers.COUNTERS_SCRIPT.replace("[0-9]*", "$$")
+    )  # a container has few processes
+    monkeypatch.setattr(transfers, "COUNTERS_TIMEOUT_S", WAIT_S)
     gateway = Proxy("the gateway", replace(path.sender, name="distroless"), is_exit=True)
     mesh = replace(path, route=MESH, proxies=(Proxy("the sidecar", path.sender), gateway))
 
@@ -116,16 +118,16 @@ def test_mesh_ignores_the_senders_counters_and_names_unreadable_proxies(path, mo
 
 
 def test_sender_leaves_only_its_credit_in_a_proxy_that_forwards_nothing(monkeypatch):
-    monkeypatch.setattr(sender, "DRAIN_S", 0)
+    monkeypatch.setattr(transfer_sender, "DRAIN_S", 0)
     with ExitStack() as opened:
         server = opened.enter_context(socket.create_server((HOST, 0)))
         ping, data = (opened.enter_context(socket.create_connection(server.getsockname())) for _ in range(2))
         _, proxy = (opened.enter_context(server.accept()[0]) for _ in range(2))
         data.settimeout(0)
-        with pytest.raises(sender.TransferError, match="no data arrived"):
-            sender.Sender(sender.Test(0.2, 10**9, max_in_flight=1 << 25), ping, [data], ignore).run()
+        with pytest.raises(transfer_sender.TransferError, match="no data arrived"):
+            transfer_sender.Sender(transfer_sender.Test(0.2, 10**9, max_in_flight=1 << 25), ping, [data], ignore).run()
         data.close()
-        assert len(read_all(proxy)) <= sender.FIRST_CREDIT_BYTES
+        assert len(read_all(proxy)) <= transfer_sender.FIRST_CREDIT_BYTES
 
 
 @pytest.mark.parametrize(
@@ -152,7 +154,7 @@ def test_other_program_gets_no_data(path, monkeypatch, route, response, text):
 
     assert text in outcome.error.text
     assert not outcome.measurements
-    assert [data.partition(wire.END_OF_HEAD)[2] for data in received] == [b""]
+    assert [data.partition(transfer_sockets.END_OF_HEAD)[2] for data in received] == [b""]
 
 
 def test_second_run_to_the_same_pod_is_refused(path, pods):
@@ -163,23 +165,25 @@ def test_second_run_to_the_same_pod_is_refused(path, pods):
 
 def test_clients_without_the_secret_get_no_byte_and_block_nothing(pods):
     requests = [
-        wire.create_request("wrong", wire.PING) + b"12345678",
-        wire.create_request(KEYS["receiver_secret"], wire.DATA),
+        transfer_sockets.create_request("wrong", transfer_sockets.PING) + b"12345678",
+        transfer_sockets.create_request(KEYS["receiver_secret"], transfer_sockets.DATA),
         b"GET / HTTP/1.1\r\n\r\n",
-        b"\xff" * wire.MAX_HEAD_BYTES,
+        b"\xff" * transfer_sockets.MAX_HEAD_BYTES,
     ]
     with start_receiver(pods) as port, ExitStack() as opened:
         assert [read_all(opened.enter_context(connect(port, each))) for each in requests] == [b""] * len(requests)
-        silent = [opened.enter_context(connect(port, b"G")) for _ in range(receiver.MAX_STRANGERS + 1)]
+        silent = [opened.enter_context(connect(port, b"G")) for _ in range(transfer_receiver.MAX_STRANGERS + 1)]
         assert read_all(silent[0]) == b""
-        own = opened.enter_context(connect(port, wire.create_request(KEYS["sender_secret"], wire.PING)))
-        assert own.recv(1000) == wire.create_response(KEYS["receiver_secret"])
+        own = opened.enter_context(
+            connect(port, transfer_sockets.create_request(KEYS["sender_secret"], transfer_sockets.PING))
+        )
+        assert own.recv(1000) == transfer_sockets.create_response(KEYS["receiver_secret"])
 
 
 def test_receiver_ends_if_the_sender_exceeds_the_bytes(pods):
     with (
         start_receiver(pods, lifetime_s=10 * WAIT_S) as port,
-        connect(port, wire.create_request(KEYS["sender_secret"], wire.DATA)) as own,
+        connect(port, transfer_sockets.create_request(KEYS["sender_secret"], transfer_sockets.DATA)) as own,
     ):
         own.recv(1000)
         with suppress(ConnectionError):
@@ -202,5 +206,5 @@ def test_receiver_ends_after_its_lifetime_although_stdin_stays_open(pods):
 )
 def test_rate_leaves_out_the_warm_up(last_s, is_capped, expected):
     reports = {100 + tick / 40: (max(0, tick - 10) * 25, 0.0) for tick in range(last_s * 40 + 1)}
-    found = sender.summarize_reports(reports, 5, is_capped=is_capped)
+    found = transfer_sender.summarize_reports(reports, 5, is_capped=is_capped)
     assert found["arrived_bytes"] / found["measured_s"] == pytest.approx(expected)

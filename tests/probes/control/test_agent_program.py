@@ -54,7 +54,7 @@ def test_archive_contains_all_imports(agent: Path) -> None:
     done = isolated("-c", IMPORT_ALL, str(agent))
 
     assert done.returncode == 0, done.stderr
-    assert {"meshkit.probes.mechanisms.tcp", "meshkit.probes.pod.daemon"} <= set(done.stdout.split())
+    assert {"meshkit.probes.mechanisms.tcp", "meshkit.probes.pod.agent_daemon"} <= set(done.stdout.split())
 
 
 def test_no_module_imports_excluded_part_of_dnspython(agent: Path) -> None:

@@ -8,8 +8,8 @@ import pytest
 from meshkit import Fleet
 from meshkit.base.errors import UsageError
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import agent_reader, credentials, schedule_release, schedules, sources
-from meshkit.probes.pod.run_input import RunInput
+from meshkit.probes.control import agent_reader, agent_runs, probe_credentials, schedule_release
+from meshkit.probes.pod.prober import RunInput
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import CONSENT, SecretReference
 from probes.sites import reply, serve_site
@@ -32,10 +32,10 @@ def test_run_reads_pipe_once(tmp_path):
 
 
 def test_run_follows_file(tmp_path, monkeypatch):
-    monkeypatch.setattr(credentials, "REFRESH_S", 0.0)
+    monkeypatch.setattr(probe_credentials, "REFRESH_S", 0.0)
     file = tmp_path / "token"
     file.write_text("old")
-    secrets = credentials.Credentials().follow(None, "local", [SecretReference(file=str(file))])
+    secrets = probe_credentials.Credentials().follow(None, "local", [SecretReference(file=str(file))])
     with serve_site(reply()) as site:
         spec = ProbeSpec("a", "http", target={"url": site.url, "auth": {"bearer": {"file": str(file)}}}, every_s=0.05)
         probe = spec.create_probe(spec.get_series("local"), spec.create_target())
@@ -44,7 +44,7 @@ def test_run_follows_file(tmp_path, monkeypatch):
         def list_tokens():
             return {each.headers["Authorization"] for each in site.requests}
 
-        for _ in sources.run_locally(request, math.inf, lambda: "Bearer new" in list_tokens()):
+        for _ in agent_runs.run_locally(request, math.inf, lambda: "Bearer new" in list_tokens()):
             file.write_text("new" if site.requests else "old")
     assert list_tokens() == {"Bearer old", "Bearer new"}
 
@@ -81,9 +81,9 @@ def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
     }
     for text, repair in repairs.items():
         with pytest.raises(UsageError, match=text):
-            credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
+            probe_credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
         repair()
-    credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
+    probe_credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
 
 
 def test_recent_options_and_large_schedule_need_current_agent(mesh, monkeypatch):
@@ -93,15 +93,15 @@ def test_recent_options_and_large_schedule_need_current_agent(mesh, monkeypatch)
         "a", "http", target={"url": "http://a", "checks": [{"json": "errors", "exists": False}]}, sources=("aks",)
     )
     with pytest.raises(UsageError, match="too old for exists"):
-        credentials.check_schedule(context, ScheduleSpec([entry]), context.clusters)
+        probe_credentials.check_schedule(context, ScheduleSpec([entry]), context.clusters)
     with pytest.raises(UsageError, match="too old for a schedule of this size"):
         mesh_schedules.deploy_schedule(context, create_large_schedule())
 
     monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0, "level": 1})
     mesh_schedules.deploy_schedule(context, create_large_schedule())
-    assert "packed" in mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
+    assert "packed" in mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul")
     assert len(schedule_release.read_values(context, context.get_cluster("aks"))["probes"]) == 2000
-    assert schedules.read_schedules(context)["aks"].wanted == create_large_schedule().entries
+    assert schedule_release.read_schedules(context)["aks"].wanted == create_large_schedule().entries
 
 
 def create_large_schedule():
@@ -112,6 +112,6 @@ def create_large_schedule():
 def test_agent_and_jobs_may_read_only_their_secrets(mesh):
     entries = (create_entry("often"), create_entry("hourly", 3600.0))
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec(entries))
-    values = mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
+    values = mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul")
     assert (values["secrets"], values["jobSecrets"]) == (["often"], ["hourly"])
-    assert schedules.read_schedules(mesh.context())["aks"].wanted == entries
+    assert schedule_release.read_schedules(mesh.context())["aks"].wanted == entries

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.control import run_reports
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.control import agent_runs
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 
 def _outcome(source: str, reason: str) -> ProbeReport:
     window = Summary(Series(source, "eks", "eks", "path"), 0.0, 1.0)
     window.add(Sample(reason))
-    return run_reports.create_report("mesh", [window], {}, began=0.0, missing={}, floors={}, notes=["before"])
+    return agent_runs.create_report("mesh", [window], {}, began=0.0, missing={}, floors={}, notes=["before"])
 
 
 def test_note_names_option_in_mesh_yaml() -> None:

@@ -6,9 +6,9 @@ import pytest
 
 from meshkit.base.platforms import nat_ports
 from meshkit.probes.control import port_budget
-from meshkit.probes.node_control import targets
-from meshkit.probes.specs import probes
-from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec, parse_pace, parse_watch_pace
+from meshkit.probes.node_control import node_selection
+from meshkit.probes.specs import probes_file
+from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec, parse_pace, parse_watch_pace
 
 WATCH = parse_watch_pace("", interval="", rate=None, timeout="")
 
@@ -52,13 +52,17 @@ def test_chosen_interval_stays_and_is_a_risk():
 
 
 def test_default_schedule_takes_less_than_a_third_of_the_ports():
-    assert port_budget.count_ports(probes.DEFAULT, Pace(probes.DEFAULT.every_s, 3)) < nat_ports.FEWEST_PORTS / 3
+    assert (
+        port_budget.count_ports(probes_file.DEFAULT, Pace(probes_file.DEFAULT.every_s, 3)) < nat_ports.FEWEST_PORTS / 3
+    )
 
 
 @pytest.mark.parametrize(("count", "interval_s"), [(None, 0.5), (100, 0.1)])
 def test_nodes_probe_other_clusters_less_often_by_default(count, interval_s):
     timing = parse_pace(from_nodes=True, count=count)
     crossing_s = port_budget.get_node_interval_s(timing)
-    *own, other = targets.create_templates(create(timing), "aks", {"eks": [("192.0.2.1", 443)]}, crossing_s=crossing_s)
+    *own, other = node_selection.create_templates(
+        create(timing), "aks", {"eks": [("192.0.2.1", 443)]}, crossing_s=crossing_s
+    )
     assert {each.interval_s for each in own} == {0.1}
     assert other.interval_s == interval_s

@@ -14,7 +14,7 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.steps import proxies
-from meshkit.probes.control import agent_names, probe_agent
+from meshkit.probes.control import agent_config_maps, agent_names
 from meshkit.probes.control.agent_program import AGENT, get_archive_name
 
 RESULTS = Ref("ConfigMap", "mesh-probe-results-3", "consul")
@@ -22,7 +22,8 @@ RESULTS = Ref("ConfigMap", "mesh-probe-results-3", "consul")
 
 def list_programs(cluster: FakeCluster) -> list[str]:
     return [
-        item["metadata"]["name"] for item in cluster.list("ConfigMap", "consul", selector=probe_agent.ARCHIVE_SELECTOR)
+        item["metadata"]["name"]
+        for item in cluster.list("ConfigMap", "consul", selector=agent_config_maps.ARCHIVE_SELECTOR)
     ]
 
 
@@ -79,7 +80,7 @@ def test_existing_results_are_not_overwritten(mesh: FakeFederation) -> None:
 def test_number_of_results_follows_values(world: FakeFederation, given: Any, count: int) -> None:
     aks = world.clusters["aks"]
     aks.put({"kind": "Namespace", "metadata": {"name": "consul"}})
-    probe_agent.create_config_maps(world.context(), world.federation.primary, {"agent": given})
+    agent_config_maps.create_config_maps(world.context(), world.federation.primary, {"agent": given})
     assert len(aks.list("ConfigMap", "consul", selector="app=mesh-probe,component=results")) == count
 
 
@@ -105,7 +106,7 @@ def test_missing_results_are_created_again(mesh: FakeFederation) -> None:
 def test_more_results_are_added(mesh: FakeFederation) -> None:
     values = {"agent": {"results": {"segments": 12}}}
 
-    probe_agent.create_config_maps(mesh.context(), mesh.federation.primary, values)
+    agent_config_maps.create_config_maps(mesh.context(), mesh.federation.primary, values)
 
     held = mesh.clusters["aks"].list("ConfigMap", "consul", selector="app=mesh-probe,component=results")
     assert len(held) == 12
@@ -114,7 +115,7 @@ def test_more_results_are_added(mesh: FakeFederation) -> None:
 def test_disabled_agent_gets_no_config_maps(world: FakeFederation) -> None:
     world.clusters["aks"].put({"kind": "Namespace", "metadata": {"name": "consul"}})
 
-    probe_agent.create_config_maps(world.context(), world.federation.primary, {"agent": {"enabled": False}})
+    agent_config_maps.create_config_maps(world.context(), world.federation.primary, {"agent": {"enabled": False}})
 
     assert world.clusters["aks"].list("ConfigMap", "consul") == []
 

@@ -13,11 +13,10 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import results, schedules
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.control import schedule_release, scheduled_results
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 
 def window(source: str, *, ago_s: float = 60.0, probe: str = "network", reason: str = "ok") -> dict[str, Any]:
@@ -42,7 +41,7 @@ def answer(mesh: FakeFederation, dc: str, body: str, status: int = 200) -> None:
 
 
 def sent(mesh: FakeFederation, since_s: float = 3600.0) -> dict[str, int]:
-    outcome = results.collect_results(mesh.context(), "mesh", since_s)
+    outcome = scheduled_results.collect_results(mesh.context(), "mesh", since_s)
     return {f"{series.source} {series.probe}": summary.sent for series, summary in outcome.summaries.items()}
 
 
@@ -53,7 +52,7 @@ def sent(mesh: FakeFederation, since_s: float = 3600.0) -> dict[str, int]:
 def test_cluster_without_agent_is_missing(mesh: FakeFederation, status: int, body: str) -> None:
     answer(mesh, "aks", json.dumps({"windows": [window("aks")]}))
     answer(mesh, "eks", body, status)
-    outcome = results.collect_results(mesh.context(), "mesh", 3600.0)
+    outcome = scheduled_results.collect_results(mesh.context(), "mesh", 3600.0)
     assert [series.source for series in outcome.summaries] == ["aks"]
     assert list(outcome.missing) == ["eks"]
 
@@ -67,7 +66,7 @@ def test_results_of_cron_jobs_are_added(mesh: FakeFederation) -> None:
 def test_unreachable_cluster_is_missing(mesh: FakeFederation) -> None:
     answer(mesh, "aks", json.dumps({"windows": [window("aks")]}))
     mesh.clusters["eks"].faults.unreachable = True
-    outcome = results.collect_results(mesh.context(), "mesh", 3600.0)
+    outcome = scheduled_results.collect_results(mesh.context(), "mesh", 3600.0)
     assert list(outcome.missing) == ["eks"]
     assert [series.source for series in outcome.summaries] == ["aks"]
     assert not outcome.succeeded
@@ -91,7 +90,7 @@ def test_invalid_schedule_affects_only_its_cluster(mesh: FakeFederation, data: d
     mesh_schedules.deploy_schedule(
         mesh.context(), ScheduleSpec((ProbeSpec("clouds", layers=("network",), expect=("loss<1%",)),))
     )
-    ref = Ref("ConfigMap", schedules.SCHEDULE_RELEASE, "consul")
+    ref = Ref("ConfigMap", schedule_release.SCHEDULE_RELEASE, "consul")
     if "expect" in data:
         found = mesh.clusters["eks"].get(ref)
         assert found
@@ -100,7 +99,7 @@ def test_invalid_schedule_affects_only_its_cluster(mesh: FakeFederation, data: d
     for dc, other in (("aks", "eks"), ("eks", "aks")):
         series = {"source": dc, "destination": other, "service": f"mesh-probe-{other}", "probe": "network"}
         answer(mesh, dc, json.dumps({"windows": [window(dc) | {"series": series}]}))
-    outcome = results.collect_results(mesh.context(), "mesh", 3600.0)
+    outcome = scheduled_results.collect_results(mesh.context(), "mesh", 3600.0)
     assert {series.source for series in outcome.summaries} == {"aks", "eks"}
     assert [verdict.summary.series.source for verdict in outcome.verdicts] == ["aks"]
     note = "eks: results are not compared with the schedule's expectations: can't parse the schedule in the cluster"
@@ -120,5 +119,5 @@ def test_damaged_results_of_job_dont_hide_others(mesh: FakeFederation, content: 
     store(mesh, "eks", "mesh-probe-results-job-a", content)
     store(mesh, "eks", "mesh-probe-results-job-b", packed(window("eks", probe="nightly")))
     assert sent(mesh) == {"aks network": 1, "eks network": 1, "eks nightly": 1}
-    notes = results.collect_results(mesh.context(), "mesh", 3600.0).notes
+    notes = scheduled_results.collect_results(mesh.context(), "mesh", 3600.0).notes
     assert any(note.startswith("eks: ConfigMap mesh-probe-results-job-a contains damaged results.") for note in notes)

@@ -17,15 +17,15 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import ForbiddenError, LostConnectionError
 from meshkit.base.events import Note
 from meshkit.mesh.federation.config_entries import temporary_intentions
-from meshkit.mesh.federation.probe_targets import mesh_runs, targets
-from meshkit.mesh.federation.probe_targets.targets import MeshPlan
-from meshkit.probes.control import runs
-from meshkit.probes.control.runs import RunLength
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.mesh.federation.probe_targets import mesh_runs
+from meshkit.mesh.federation.probe_targets.mesh_runs import MeshPlan
+from meshkit.probes.control import agent_runs
+from meshkit.probes.control.agent_runs import RunLength
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LOCAL, SERVICE, ProbeSpec
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes import responders
 
 END = json.dumps({"end": {"started": 1, "skipped": 0, "latest_s": 0}}).encode()
@@ -129,7 +129,7 @@ def test_run_continues_after_lost_connection_and_reports_gap(mesh, length, key, 
     outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), length)
     assert [each[key] for each in mesh.clusters["aks"].agents.requests] == requested
     assert ([each.sent for each in outcome.summaries.values()], outcome.missing) == ([10], {})
-    assert mesh.events.count(Note(runs.RESUMED, "aks")) == 2
+    assert mesh.events.count(Note(agent_runs.RESUMED, "aks")) == 2
 
 
 def test_source_is_missing_if_no_connection_lasts(mesh):
@@ -152,7 +152,7 @@ def test_local_program_error_is_reported(mesh: FakeFederation, monkeypatch: pyte
 
 @pytest.mark.parametrize("source", ["aks", LOCAL])
 def test_run_ends_at_deadline(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
-    monkeypatch.setattr(runs, "GRACE_S", -6.0)  # of the 7 s that it takes at most
+    monkeypatch.setattr(agent_runs, "GRACE_S", -6.0)  # of the 7 s that it takes at most
     with responders.tcp(lambda connection: connection.recv(1)) as port:
         outcome = mesh_runs.run_probes(mesh.context(), plan(port, source), RunLength(count=100))
     assert source in outcome.missing
@@ -196,7 +196,7 @@ def test_ctrl_c_stops_all_sources_within_a_second(mesh: FakeFederation) -> None:
 
 def test_interrupt_removes_temporary_intentions(mesh: FakeFederation) -> None:
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
 
     def interrupt(_: object) -> None:
         raise KeyboardInterrupt
@@ -220,7 +220,7 @@ def test_temporary_intentions_last_as_long_as_the_run(mesh: FakeFederation) -> N
 
     for cluster in mesh.clusters.values():
         cluster.agents.answers = watching
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
     assert mesh_runs.run_probes(context, resolved, RunLength(count=1)).missing == {}
     assert during == [before + 2, before + 2]
     assert len(context.consul("aks").config_entries("service-intentions")) == before
@@ -228,7 +228,7 @@ def test_temporary_intentions_last_as_long_as_the_run(mesh: FakeFederation) -> N
 
 def test_remaining_intentions_are_noted(mesh: FakeFederation) -> None:
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
 
     def going_away() -> Iterator[bytes]:
         mesh.clusters["aks"].faults.unreachable = True
@@ -253,7 +253,7 @@ def test_remaining_intentions_are_noted(mesh: FakeFederation) -> None:
 
 def test_interrupt_reports_remaining_intentions(mesh: FakeFederation) -> None:
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
 
     def interrupt(_: object) -> None:
         mesh.clusters["aks"].faults.unreachable = True
@@ -273,7 +273,7 @@ def test_run_continues_without_temporary_intentions(mesh: FakeFederation, monkey
         raise ForbiddenError("consul: Permission denied", scope="aks")
 
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
     monkeypatch.setattr(FakeConsul, "write_config_entry", forbidden)
     mesh.clusters["aks"].agents.answers = mesh.clusters["eks"].agents.answers = lambda: iter([END])
     outcome = mesh_runs.run_probes(context, resolved, RunLength(count=1))
@@ -283,7 +283,7 @@ def test_run_continues_without_temporary_intentions(mesh: FakeFederation, monkey
 
 def test_concurrent_runs_share_temporary_intentions(mesh: FakeFederation) -> None:
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", sources=("aks",), layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", sources=("aks",), layers=("mesh",)),))
     during: list[int] = []
 
     def count() -> int:
@@ -304,7 +304,7 @@ def test_concurrent_runs_share_temporary_intentions(mesh: FakeFederation) -> Non
 
 def test_run_works_without_primary(mesh: FakeFederation) -> None:
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
     mesh.clusters["aks"].faults.unreachable = True
     for cluster in mesh.clusters.values():
         cluster.agents.answers = lambda: iter([END])
@@ -315,7 +315,7 @@ def test_run_works_without_primary(mesh: FakeFederation) -> None:
 def test_unreachable_primary_is_skipped(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.unreachable = True
     context = mesh.context()
-    resolved = targets.resolve_probes(context, (ProbeSpec("clouds", sources=("eks",), layers=("mesh",)),))
+    resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", sources=("eks",), layers=("mesh",)),))
     mesh.clusters["eks"].agents.answers = lambda: iter([END])
     before = mesh.clusters["aks"].faults.calls
     outcome = mesh_runs.run_probes(context, resolved, RunLength(count=1))
@@ -327,7 +327,7 @@ def test_key_is_only_in_the_request(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].agents.answers = lambda: iter([END])
     wanted = ProbeSpec("s", SERVICE, ("aks",), ("eks",), target={"service": "mesh-probe-eks", "as": "frontend"})
     context = mesh.context()
-    outcome = mesh_runs.run_probes(context, targets.resolve_probes(context, (wanted,)), RunLength(count=1))
+    outcome = mesh_runs.run_probes(context, mesh_runs.resolve_probes(context, (wanted,)), RunLength(count=1))
     (request,) = mesh.clusters["aks"].agents.requests
     assert request["identities"]["frontend"]["key"] == "canary-key of frontend"
     assert "canary-key" not in repr(outcome) + repr(mesh.events)

@@ -18,7 +18,7 @@ from meshkit.mesh.consul import config_entries
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.config_entries import service_intentions, temporary_intentions
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import schedules
+from meshkit.probes.control import schedule_release
 from meshkit.probes.probe_spec import CRON_INTERVALS_S, ProbeSpec, ScheduleSpec
 
 CLOUDS = ProbeSpec("clouds", every_s=10.0)
@@ -31,12 +31,12 @@ def intentions(mesh: FakeFederation) -> set[str]:
 
 
 def release(mesh: FakeFederation, name: str) -> object:
-    return mesh.wan.helms[name].release(schedules.SCHEDULE_RELEASE, "consul")
+    return mesh.wan.helms[name].release(schedule_release.SCHEDULE_RELEASE, "consul")
 
 
 def test_schedule_is_installed_in_all_clusters(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
-    found = schedules.read_schedules(mesh.context())
+    found = schedule_release.read_schedules(mesh.context())
     assert {name: schedule.wanted for name, schedule in found.items()} == {"aks": (CLOUDS,), "eks": (CLOUDS,)}
     assert [probe.series.probe for probe in found["aks"].probes] == ["network", "gateway", "rpc", "mesh"]
 
@@ -44,20 +44,23 @@ def test_schedule_is_installed_in_all_clusters(mesh: FakeFederation) -> None:
 def test_rare_probes_become_cron_jobs(mesh: FakeFederation) -> None:
     """Probes with long intervals run in a CronJob. The job connects to the mesh through the agent's Service."""
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS, NIGHTLY)))
-    values = mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
+    values = mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul")
     assert len(values["probes"]) == len(values["jobs"][0]["probes"]) == 4
     (job,) = values["jobs"]
     assert job["name"] == "nightly"
     (mesh_layer,) = [probe for probe in job["probes"] if probe["series"]["probe"] == "mesh"]
     assert mesh_layer["target"] == {"host": "mesh-probe", "port": 9102}
-    assert {entry.name for entry in schedules.read_schedules(mesh.context())["aks"].wanted} == {"clouds", "nightly"}
+    assert {entry.name for entry in schedule_release.read_schedules(mesh.context())["aks"].wanted} == {
+        "clouds",
+        "nightly",
+    }
 
 
 def test_similar_names_dont_mix_probes(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(
         mesh.context(), ScheduleSpec((ProbeSpec("a", every_s=3600.0), ProbeSpec("a/b", every_s=3600.0)))
     )
-    values = mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
+    values = mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul")
     found = {job["name"]: [probe["id"] for probe in job["probes"]] for job in values["jobs"]}
     assert {name: len(ids) for name, ids in found.items()} == {"a": 4, "a/b": 4}
     assert not set(found["a"]) & set(found["a/b"])
@@ -67,7 +70,7 @@ def test_values_contain_no_secrets(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS, NIGHTLY)))
     secrets = mesh.state.secrets()
     assert secrets
-    text = json.dumps(mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul"))
+    text = json.dumps(mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul"))
     assert not any(token.reveal() in text for token in secrets.tokens.values())
 
 
@@ -136,7 +139,7 @@ def test_schedule_takes_over_intentions_of_a_run(mesh: FakeFederation) -> None:
 def test_federate_keeps_schedule(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     runner.run(mesh.context())
-    assert schedules.read_schedules(mesh.context()).keys() == {"aks", "eks"}
+    assert schedule_release.read_schedules(mesh.context()).keys() == {"aks", "eks"}
     assert "mesh-probe-aks>mesh-probe-eks" in intentions(mesh)
 
 
@@ -144,7 +147,7 @@ def test_new_schedule_replaces_old_one(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     one_way = ProbeSpec("clouds", sources=("aks",), layers=("network",))
     mesh_schedules.deploy_schedule(plans.for_schedule(mesh.context()), ScheduleSpec((one_way,)))
-    assert list(schedules.read_schedules(mesh.context())) == ["aks"]
+    assert list(schedule_release.read_schedules(mesh.context())) == ["aks"]
     assert release(mesh, "eks") is None
 
 
@@ -168,9 +171,11 @@ def test_unreachable_cluster_doesnt_block_others(mesh: FakeFederation, away: str
 
 def test_invalid_schedule_is_reported(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
-    mesh.clusters["eks"].patch(Ref("ConfigMap", schedules.SCHEDULE_RELEASE, "consul"), {"data": {"wanted.json": "{"}})
+    mesh.clusters["eks"].patch(
+        Ref("ConfigMap", schedule_release.SCHEDULE_RELEASE, "consul"), {"data": {"wanted.json": "{"}}
+    )
     with pytest.raises(MeshkitError, match="eks: can't parse the schedule in the cluster"):
-        schedules.read_schedules(mesh.context())
+        schedule_release.read_schedules(mesh.context())
 
 
 def _values(field: str, least: int, most: int) -> Iterator[int]:
@@ -186,7 +191,7 @@ def _values(field: str, least: int, most: int) -> Iterator[int]:
 @pytest.mark.parametrize("every_s", CRON_INTERVALS_S)
 def test_cron_expression_has_even_intervals(every_s: float) -> None:
     for name in ("a", "clouds", "nightly", "x-1"):
-        minute, hour, *rest = schedules.create_cron_expression(every_s, name).split()
+        minute, hour, *rest = schedule_release.create_cron_expression(every_s, name).split()
         assert rest == ["*", "*", "*"]
         times = sorted(60 * h + m for h in _values(hour, 0, 23) for m in _values(minute, 0, 59))
         gaps = {(b - a) % 1440 * 60.0 or 86400.0 for a, b in zip(times, [*times[1:], times[0]], strict=True)}

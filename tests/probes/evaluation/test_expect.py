@@ -10,9 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshkit.probes.evaluation.expect import LATENCIES, evaluate, parse
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
+from meshkit.probes.sample import Sample, Series
 
 DAY = 86400.0
 

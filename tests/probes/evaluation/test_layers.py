@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.evaluation.layers import LAYERS, Link, links
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.connection_layers import LAYERS, Link, links
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.sample import Sample, Series
 
 
 def layer(name: str, *, reasons: dict[str, int] | None = None, rtt_s: float | None = None) -> Summary:

@@ -8,11 +8,11 @@ import pytest
 
 from meshkit.api.probe_runs import evaluate_objective
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.cli.probe.output import render
+from meshkit.cli.probe.probe_output import render
 from meshkit.probes.evaluation import expect, slo
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 SERIES = Series("aks", "db", "db", "tcp")
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.evaluation.stats import Sketch, wilson_interval
+from meshkit.probes.evaluation.probe_summary import Sketch, wilson_interval
 
 SECONDS = st.floats(min_value=1e-9, max_value=1e4)
 MANY = st.lists(SECONDS, min_size=1, max_size=200)

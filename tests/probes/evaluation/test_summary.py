@@ -10,11 +10,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import MIN_S, Probe, parse_probe
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 
 SERIES = Series("aks", "eks", "web", "mesh")
 TIMES = st.floats(min_value=1e-6, max_value=100.0)

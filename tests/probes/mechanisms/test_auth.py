@@ -11,9 +11,9 @@ from urllib.parse import parse_qsl
 import pytest
 
 from meshkit.probes.engine import Engine
-from meshkit.probes.mechanisms import auth
+from meshkit.probes.mechanisms import http_auth
 from meshkit.probes.probe import Probe, create_target
-from meshkit.probes.transport import login_guard
+from meshkit.probes.transport import logins
 from probes import http2_server, responders
 from probes.authority import Authority, server_context
 from probes.once import SERIES
@@ -114,11 +114,11 @@ def list_tokens(site):
 
 
 def test_token_lasts_until_expiry_refusal_or_rotation(prober, monkeypatch):
-    real = auth.monotonic
+    real = http_auth.monotonic
     with serve_site(issue(expires_in="100")) as server, serve_site({"/": reply(), "/no": reply(401)}) as site:
         login = oauth(server, scopes=["read", "write"], parameters={"audience": "shop"})
         for later_s, path in [(0, "/"), (10, "/"), (100, "/"), (110, "/no"), (110, "/")]:
-            monkeypatch.setattr(auth, "monotonic", lambda later_s=later_s: real() + later_s)
+            monkeypatch.setattr(http_auth, "monotonic", lambda later_s=later_s: real() + later_s)
             prober.run("http", url=site.url + path, auth=login)
         prober.set_secrets(SECRET="other")
         assert prober.run("http", url=site.url, auth=login).ok
@@ -128,15 +128,15 @@ def test_token_lasts_until_expiry_refusal_or_rotation(prober, monkeypatch):
 
 
 def test_valid_token_outlasts_hanging_server(prober, monkeypatch):
-    real = auth.monotonic
+    real = http_auth.monotonic
     ended = threading.Event()
     pages = {"/": issue(expires_in=1000)}
     with serve_site(pages) as server, serve_site(reply()) as site:
         assert prober.run("http", url=site.url, auth=oauth(server)).ok
         pages["/"] = lambda _: ended.wait() and b""
-        monkeypatch.setattr(auth, "monotonic", lambda: real() + 600)
+        monkeypatch.setattr(http_auth, "monotonic", lambda: real() + 600)
         assert prober.run("http", url=site.url, auth=oauth(server)).ok
-        monkeypatch.setattr(auth, "monotonic", lambda: real() + 1000)
+        monkeypatch.setattr(http_auth, "monotonic", lambda: real() + 1000)
         assert prober.run("http", url=site.url, auth=oauth(server), timeout_s=0.1).reason == "oauth_failed"
         ended.set()
 
@@ -156,7 +156,7 @@ def test_server_can_require_login_in_form(prober):
     [reply(500, f'{{"error": "{CANARY}"}}'), reply(200, "[1]"), reply(200, '{"access_token": "a\\nb"}'), redirect("/")],
 )
 def test_failed_token_request_is_not_repeated_at_once(prober, monkeypatch, answer):
-    monkeypatch.setattr(auth, "monotonic", lambda: 1e9)
+    monkeypatch.setattr(http_auth, "monotonic", lambda: 1e9)
     with serve_site(answer) as server:
         samples = [prober.run("http", url=server.url, auth=oauth(server)) for _ in range(3)]
     assert ({each.reason for each in samples}, len(server.requests)) == ({"oauth_failed"}, 1)
@@ -225,7 +225,7 @@ def test_day_of_refusals_takes_few_tokens(prober, monkeypatch, token_status, mos
     issuer = issue(expires_in=86400) if token_status == 200 else reply(401)
     with serve_site(issuer) as server, serve_site(reply(401)) as site:
         for now in range(0, 86400, 120):
-            monkeypatch.setattr(auth, "monotonic", lambda now=now: 1e9 + now)
+            monkeypatch.setattr(http_auth, "monotonic", lambda now=now: 1e9 + now)
             assert not prober.run("http", url=site.url, auth=oauth(server)).ok
     assert 24 <= len(server.requests) <= most
 
@@ -252,7 +252,7 @@ def test_run_stops_after_refused_password(prober):
 def test_schedule_repeats_refused_password_only_after_pause_or_change(prober, monkeypatch):
     def advance(number):
         if number == 5:
-            monkeypatch.setattr(login_guard, "monotonic", lambda: auth.monotonic() + 61)
+            monkeypatch.setattr(logins, "monotonic", lambda: http_auth.monotonic() + 61)
         elif number == 10:
             prober.set_secrets(SECRET="right")
 

@@ -16,7 +16,7 @@ from cryptography.x509.oid import NameOID
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.mechanisms import certificate
+from meshkit.probes.mechanisms import tls_connections
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 LABELS = st.from_regex(r"[a-z0-9_-]{1,20}(\.[a-z0-9]{1,10}){0,3}", fullmatch=True)
@@ -56,7 +56,7 @@ def _decode(made: x509.Certificate) -> Any:
 @given(TIMES, TIMES, st.lists(GENERAL, max_size=5))
 def test_read_returns_same_fields_as_cryptography(begin: datetime, end: datetime, names: list[Any]) -> None:
     made = _make(min(begin, end), max(begin, end), names)
-    found = certificate.read_certificate(Mock(get_info=lambda: _decode(made)))
+    found = tls_connections.read_certificate(Mock(get_info=lambda: _decode(made)))
     assert found.not_before == made.not_valid_before_utc.timestamp()
     assert found.not_after == made.not_valid_after_utc.timestamp()
     assert list(found.uris) == [n.value for n in names if isinstance(n, x509.UniformResourceIdentifier)]
@@ -73,4 +73,4 @@ def test_read_returns_same_fields_as_cryptography(begin: datetime, end: datetime
     ],
 )
 def test_spiffe_id_must_be_only_uri(uris: tuple[str, ...], spiffe: str) -> None:
-    assert certificate.Certificate(uris, 0.0, 1.0).spiffe == spiffe
+    assert tls_connections.Certificate(uris, 0.0, 1.0).spiffe == spiffe

@@ -6,16 +6,16 @@ from datetime import timedelta
 
 import pytest
 
-from meshkit.probes import target_status
+from meshkit.probes import probe_report
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.conversation import Step
-from meshkit.probes.pod.metrics import SeriesMetrics
+from meshkit.probes.pod.agent_metrics import SeriesMetrics
 from meshkit.probes.probe import Probe, create_target, parse_probe
 from meshkit.probes.sample import Sample
-from meshkit.probes.specs import probes
-from meshkit.probes.specs.target_options import parse_target
+from meshkit.probes.specs import probes_file
+from meshkit.probes.specs.probe_request import parse_target
 from meshkit.probes.transport import search_workers, searches
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
@@ -169,7 +169,7 @@ def test_endless_search_is_unknown_and_next_one_works(prober):
         sample = prober.run("http", url=site.url, matches=ENDLESS, timeout_s=60)
         assert prober.run("http", url=site.url, matches="b").ok
     assert (sample.reason, "avoid lookarounds" in sample.detail) == ("unchecked", True)
-    assert target_status.evaluate([summarize(sample)], ()) == ()
+    assert probe_report.evaluate_targets([summarize(sample)], ()) == ()
     metrics = SeriesMetrics(SERIES)
     metrics.add(summarize(Sample()))
     metrics.add(summarize(sample))
@@ -208,7 +208,7 @@ def test_equals_compares_what_user_typed(prober, tmp_path, typed, equal, differe
     check = f"{{json: v, equals: {typed}}}"
     file = tmp_path / "probes.yaml"
     file.write_text(f"probes: [{{name: a, http: {{url: 'http://a', checks: [{check}]}}}}]")
-    checks = probes.load(file, ["aks"]).entries[0].target["checks"]
+    checks = probes_file.load(file, ["aks"]).entries[0].target["checks"]
     assert parse_target("http", [f"checks={check}"]) == {"checks": checks}
     for value in (*equal, *different):
         with serve_site(reply(200, f'{{"v": {value}}}')) as site:

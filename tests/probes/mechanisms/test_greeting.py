@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.probes import risks
+from meshkit.probes.control import run_warnings
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.http import HttpTarget
@@ -150,4 +150,4 @@ def test_schedules_warn_of_mechanisms_and_ports() -> None:
         ProbeSpec("bastion", "tcp", target={"host": "bastion", "port": 22}),
         ProbeSpec("web", "tcp", target={"host": "web", "port": 80}),
     ]
-    assert [text.split()[0] for text in risks.describe_expected(entries)] == ["db:", "bastion:"]
+    assert [text.split()[0] for text in run_warnings.describe_expected_risks(entries)] == ["db:", "bastion:"]

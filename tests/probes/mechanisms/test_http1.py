@@ -11,13 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.mechanisms import http1
+from meshkit.probes.mechanisms import http_client
 from meshkit.probes.mechanisms.http import HttpTarget
-from meshkit.probes.mechanisms.request import build_request
-from meshkit.probes.mechanisms.response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_request import build_request
+from meshkit.probes.mechanisms.http_response import Body, HttpResponse
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.loop import ITEMS_PER_TURN, WAIT_FOR_KEY, Wait
+from meshkit.probes.transport.probe_loop import ITEMS_PER_TURN, WAIT_FOR_KEY, Wait
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.once import observe, patience_s
@@ -207,7 +207,7 @@ class _Script:
 
 
 def _exchange(parts: list[bytes], body: Body) -> Generator[Wait, Any, HttpResponse]:
-    return http1.exchange(_Script(parts), Sample(), build_request("GET", "http://a/", (), ""), body)
+    return http_client.exchange_http1(_Script(parts), Sample(), build_request("GET", "http://a/", (), ""), body)
 
 
 PIECES = st.sampled_from(

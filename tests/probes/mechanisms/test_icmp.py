@@ -15,7 +15,7 @@ from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.icmp import IcmpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import icmp_sockets, packet_timestamps, packets
+from meshkit.probes.transport import icmp_packets, icmp_sockets, timed_sockets
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes.once import CLOCK, SERIES, observe
 
@@ -80,7 +80,7 @@ def test_random_packets_are_ignored(data: bytes) -> None:
         shared = resources.pings(socket.AF_INET)
         ping = icmp_sockets.Ping(None, "127.0.0.1", bytes(56))
         shared._pending[1] = ping
-        message = packet_timestamps.Message(data, ("127.0.0.1", 0), 1, None)
+        message = timed_sockets.Message(data, ("127.0.0.1", 0), 1, None)
         shared._handle_message(data, message)
         shared._handle_message(struct.pack("!BBHHH", 0, 0, 0, shared._ident, 1) + data, message)
         assert ping.reason in ("", "reply_garbage")
@@ -102,7 +102,7 @@ def test_random_packets_are_ignored(data: bytes) -> None:
     ],
 )
 def test_icmp_errors_have_reasons(version: int, kind: int, code: int, reason: str) -> None:
-    assert packets.get_reason(version, kind, code) == reason
+    assert icmp_packets.get_reason(version, kind, code) == reason
 
 
 @pytest.mark.parametrize("size", [0, 17, 65508])

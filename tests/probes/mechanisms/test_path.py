@@ -14,9 +14,8 @@ from scapy.layers.inet import IP, TCP
 from scapy.layers.inet6 import IPv6
 
 from linux_only import needs_linux, require_root
-from meshkit.probes.mechanisms.path import PathTarget
-from meshkit.probes.mechanisms.syns import build_syn
-from meshkit.probes.transport import packets
+from meshkit.probes.mechanisms.path import PathTarget, build_syn
+from meshkit.probes.transport import icmp_packets
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.once import observe
@@ -63,5 +62,5 @@ def test_path_target_rejects_invalid_values(wrong: dict[str, object]) -> None:
 @given(st.sampled_from([4, 6]), st.integers(0, 255), st.integers(0, 255), st.binary(max_size=120))
 def test_parse_error_accepts_any_bytes(version: int, kind: int, code: int, data: bytes) -> None:
     message = struct.pack("!BB", kind, code) + data
-    notice = packets.parse_error(version, message)
-    assert notice is None or notice.reason == packets.get_reason(version, kind, code) != ""
+    notice = icmp_packets.parse_error(version, message)
+    assert notice is None or notice.reason == icmp_packets.get_reason(version, kind, code) != ""

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from linux_only import needs_linux
-from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.probe_route import Route
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.mechanisms.test_udp import server

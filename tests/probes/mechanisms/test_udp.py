@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshkit.probes.mechanisms.udp import UdpTarget
-from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport import timed_sockets
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes.once import CLOCK, observe
 
@@ -102,16 +102,16 @@ def test_random_bytes_are_no_echo(data: bytes) -> None:
 
 @pytest.mark.parametrize("step_ns", [3_600_000_000_000, -3_600_000_000_000, 5_000_000, -5_000_000])
 def test_clock_change_causes_user_space_round_trip(monkeypatch: pytest.MonkeyPatch, step_ns: int) -> None:
-    readings: list[packet_timestamps.ClockReading] = []
+    readings: list[timed_sockets.ClockReading] = []
 
-    def stepped() -> packet_timestamps.ClockReading:
+    def stepped() -> timed_sockets.ClockReading:
         reading = read()
         readings.append(reading)
         # The clocks are read when the socket is created, before sending and after receiving.
         return reading if len(readings) < 3 else reading._replace(realtime=reading.realtime + step_ns)
 
-    read = packet_timestamps.read_clocks
-    monkeypatch.setattr(packet_timestamps, "read_clocks", stepped)
+    read = timed_sockets.read_clocks
+    monkeypatch.setattr(timed_sockets, "read_clocks", stepped)
     with server(echo) as port:
         sample = observe(UdpTarget("127.0.0.1", port))
     assert (sample.reason, sample.rtt_source) == ("ok", "user")
@@ -121,10 +121,10 @@ def test_clock_change_causes_user_space_round_trip(monkeypatch: pytest.MonkeyPat
 
 @given(st.integers(-(10**6), 10**6), st.integers(-(10**6), 10**6), st.integers(1, 10**6), st.integers(-(10**7), 10**7))
 def test_kernel_round_trip_is_within_user_space_time(sent: int, received: int, elapsed: int, step: int) -> None:
-    before = packet_timestamps.ClockReading(10**12, 10**15, 100)
-    after = packet_timestamps.ClockReading(10**12 + elapsed, 10**15 + elapsed + step, 100)
-    found = packet_timestamps.get_round_trip_ns(before, 10**15 + sent, after, 10**15 + received)
-    assert found is None or 0 < found <= elapsed + 2 * 100 + packet_timestamps.SLACK_NS
+    before = timed_sockets.ClockReading(10**12, 10**15, 100)
+    after = timed_sockets.ClockReading(10**12 + elapsed, 10**15 + elapsed + step, 100)
+    found = timed_sockets.get_round_trip_ns(before, 10**15 + sent, after, 10**15 + received)
+    assert found is None or 0 < found <= elapsed + 2 * 100 + timed_sockets.SLACK_NS
 
 
 @pytest.mark.parametrize("size", [0, 31, 65508])

@@ -20,12 +20,11 @@ from meshkit.clusters.backends.client_protocols import Ref, Reply
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import MAX_CALLS
 from meshkit.clusters.session import Session
-from meshkit.probes.node_control import node_schedules, selection, targets
-from meshkit.probes.node_control.measurement import Measurement
-from meshkit.probes.node_control.node_agents import NodeAgents
+from meshkit.probes.node_control import node_schedules, node_selection
+from meshkit.probes.node_control.node_agents import Measurement, NodeAgents
 from meshkit.probes.pod.node_collector import NodeCollector
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs.request import parse_pace
+from meshkit.probes.specs.probe_request import parse_pace
 
 AKS = PlainCluster("aks", "aks")
 READY = [{"type": "Ready", "status": "True"}]
@@ -69,7 +68,7 @@ def session(kube, clock):
 
 def test_failing_nodes_do_not_stop_the_others(session, kube):
     with NodeAgents(session, "", {}) as agents:
-        started, errors = agents.start_all({"aks": selection.read_nodes(session, AKS)})
+        started, errors = agents.start_all({"aks": node_selection.read_nodes(session, AKS)})
         assert not errors
         kube.remove(Ref("Pod", started["aks"][2].pod, "default"))
         ended = agents.mark_stopped(AKS, started["aks"])
@@ -80,13 +79,13 @@ def test_failing_nodes_do_not_stop_the_others(session, kube):
 
 def test_cluster_that_refuses_all_pods_is_an_error(session):
     with NodeAgents(session, "", {}) as agents:
-        started, errors = agents.start_all({"aks": selection.read_nodes(session, AKS)[1:2]})
+        started, errors = agents.start_all({"aks": node_selection.read_nodes(session, AKS)[1:2]})
     assert (started, errors["aks"].text) == ({}, "exceeded quota")
 
 
 def test_selected_node_gets_references_from_all_zones():
     nodes = create_nodes(100)
-    chosen = selection.add_references(selection.require_named("aks-50", {"aks": nodes})["aks"], nodes)
+    chosen = node_selection.add_references(node_selection.require_named("aks-50", {"aks": nodes})["aks"], nodes)
     assert (len(chosen), nodes[50] in chosen, {node.zone for node in chosen}) == (7, True, set("abc"))
 
 
@@ -111,7 +110,7 @@ def test_each_node_needs_two_requests_of_which_few_are_open():
         return 200, json.dumps({"done": True, "summaries": summaries})
 
     session = create_session(SimpleNamespace(loopback_send=send, pod_get=get), FakeClock())
-    templates = {"aks": targets.create_templates(ProbeSpec("layers"), "aks", {})}
+    templates = {"aks": node_selection.create_templates(ProbeSpec("layers"), "aks", {})}
     (results,) = Measurement(session, {"aks": nodes}, templates, parse_pace(from_nodes=True)).run()
     assert {node.name: node.why_untested for node in results.nodes if node.untested} == {
         "aks-7": "the agent returned no results: the kubelet is unreachable",
@@ -142,7 +141,7 @@ def policy(kube):
 @pytest.mark.usefixtures("policy")
 def test_agents_name_the_allowed_taints_if_wildcard_is_refused(session, kube):
     with NodeAgents(session, "", {}) as agents:
-        started, _ = agents.start_all({"aks": selection.read_nodes(session, AKS)})
+        started, _ = agents.start_all({"aks": node_selection.read_nodes(session, AKS)})
         assert [pod["spec"]["tolerations"] for pod in kube.every("Pod")] == [GPU] * 3
     assert [node.untested for node in started["aks"]] == ["", "", "", "reserved"]
 

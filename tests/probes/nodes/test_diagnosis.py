@@ -7,9 +7,8 @@ from dataclasses import replace
 import pytest
 from bench.simulated_nodes import Network, break_node, create_nodes
 
-from meshkit.probes.nodes import diagnosis, node_report
-from meshkit.probes.nodes.inventory import NOT_READY, SILENT, STOPPED
-from meshkit.probes.nodes.results import DNS, PEERS, NodeResults
+from meshkit.probes.nodes import node_faults, node_report
+from meshkit.probes.nodes.node_results import DNS, NOT_READY, PEERS, SILENT, STOPPED, NodeResults
 
 SHARED = (DNS, "eks", "gke")
 FIFTY = create_nodes(50)
@@ -19,7 +18,7 @@ THREE = [replace(node, pool="", kernel="6.8", image="ubuntu") for node in create
 def find(nodes, is_broken, loss=1.0, *, by="node", seed=0):
     """Return the faults after a default run. ``is_broken`` takes a node, and a peer or the name of a target."""
     results = Network(nodes, lambda here, there: loss * bool(is_broken(here, there)), seed).measure(10.0)
-    return diagnosis.find_faults(replace(results, by=by))
+    return node_faults.find_faults(replace(results, by=by))
 
 
 def ends(here, there, attribute="name"):
@@ -74,7 +73,7 @@ def test_node_with_five_percent_loss_is_found_among_a_thousand(seed):
     """scripts/bench-culprit has 100 such runs."""
     nodes = create_nodes(1000)
     broken = nodes[333 * seed].name
-    (fault,) = diagnosis.find_faults(Network(nodes, break_node(broken, 0.05), seed).measure(10.0))
+    (fault,) = node_faults.find_faults(Network(nodes, break_node(broken, 0.05), seed).measure(10.0))
     assert (fault.nodes, fault.is_down, fault.alternatives) == ((broken,), False, ())
     assert 0.03 < fault.loss < 0.08
 
@@ -106,14 +105,14 @@ def test_known_culprits_also_account_for_loss_at_shared_targets():
     nodes = create_nodes(150)
     broken = {node.name for node in nodes if int(node.name[4:]) % 11 < 3}
     results = Network(nodes, lambda here, there: 0.2 * bool(broken & ends(here, there))).measure(5.0)
-    assert {name for fault in diagnosis.find_faults(results) for name in fault.nodes} == broken
+    assert {name for fault in node_faults.find_faults(results) for name in fault.nodes} == broken
 
 
 def test_dead_node_does_not_hide_a_lossy_one():
     def get_loss(here, there):
         return max(break_node("aks-1", 1.0)(here, there), break_node("aks-2", 0.1)(here, there))
 
-    faults = diagnosis.find_faults(Network(FIFTY, get_loss).measure(10.0))
+    faults = node_faults.find_faults(Network(FIFTY, get_loss).measure(10.0))
     assert [(fault.nodes, fault.is_down) for fault in faults] == [(("aks-1",), True), (("aks-2",), False)]
 
 
@@ -169,7 +168,7 @@ def test_loss_at_dns_and_from_other_clusters_names_the_broken_node():
 )
 def test_only_a_running_agent_can_be_unreachable(change, is_accused):
     results = Network(FIFTY, lambda _, there: float(getattr(there, "name", "") == "aks-0")).measure(10.0)
-    faults = diagnosis.find_faults(replace(results, nodes=[replace(FIFTY[0], **change), *FIFTY[1:]]))
+    faults = node_faults.find_faults(replace(results, nodes=[replace(FIFTY[0], **change), *FIFTY[1:]]))
     assert [fault.nodes for fault in faults] == ([("aks-0",)] if is_accused else [])
 
 
@@ -179,14 +178,14 @@ def test_only_reporting_node_is_the_first_suspect():
         10
     )
     nodes = [FIFTY[0], *(replace(node, untested=SILENT) for node in FIFTY[1:])]
-    (fault,) = diagnosis.find_faults(replace(results, nodes=nodes))
+    (fault,) = node_faults.find_faults(replace(results, nodes=nodes))
     assert fault.text == "aks-0 can't reach other nodes"
     assert "the whole cluster" in fault.alternatives
 
 
 def test_expected_refusals_are_no_fault():
     results = Network(THREE, lambda _, there: float(there == "eks")).measure(10.0)
-    assert not diagnosis.find_faults(replace(results, expected={"eks": ["refused"]}))
+    assert not node_faults.find_faults(replace(results, expected={"eks": ["refused"]}))
 
 
 def test_results_survive_json():

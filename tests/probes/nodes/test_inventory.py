@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.nodes.inventory import add_agents, parse_node
+from meshkit.probes.nodes.node_results import add_agents, parse_node
 
 READY = {"type": "Ready", "status": "True"}
 PRESSURE = {"type": "MemoryPressure", "status": "True"}

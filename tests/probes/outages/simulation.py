@@ -5,19 +5,19 @@ import math
 from dataclasses import dataclass, field
 
 from meshkit.probes.engine import get_offset_s
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.outages import texts
-from meshkit.probes.outages.detector import Observation
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.records import Records
-from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.pod.outages.ledger import Ledger
-from meshkit.probes.pod.outages.messages import Sender
-from meshkit.probes.pod.outages.storage import Ongoing
+from meshkit.probes.outages import outage_texts
+from meshkit.probes.outages.episode_detection import Observation
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import Records
+from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.pod.outages.outage_ledger import Ledger
+from meshkit.probes.pod.outages.outage_notifications import Sender
+from meshkit.probes.pod.outages.outage_storage import Ongoing
 from meshkit.probes.probe import Probe, group_labels
+from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import SecretReference
-from meshkit.probes.series import Series
 
 START = 1_790_000_000.0 - 800
 """21 Sep 2026, 14:00:00 UTC. The other times in tests are seconds after it."""
@@ -102,12 +102,15 @@ class Simulation:
 
     @property
     def summary(self):
-        return [f"{texts.format_paths(each.lowest)} {each.layer} {each.kind}" for each in self.outages]
+        return [f"{outage_texts.format_paths(each.lowest)} {each.layer} {each.kind}" for each in self.outages]
 
     @property
     def lines(self):
         now = self._get_time()
-        parts = [(texts.describe(each, now, has_mesh=True), *texts.list_details(each, now)) for each in self.outages]
+        parts = [
+            (outage_texts.describe(each, now, has_mesh=True), *outage_texts.list_details(each, now))
+            for each in self.outages
+        ]
         return [line for part in parts for line in part]
 
     @property

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.probes.pod.outages.changes import MAX_PAGES, MAX_PODS, ChangeReader
+from meshkit.probes.pod.outages.outage_evidence import MAX_PAGES, MAX_PODS, ChangeReader
 
 TIME = "2026-09-21T14:00:00Z"
 

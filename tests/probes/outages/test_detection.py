@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.records import Evidence, Records, check_line
-from meshkit.probes.outages.windows import estimate
-from meshkit.probes.pod.expectations import ExpectationState
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.episode_detection import estimate_episodes
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import Evidence, Records, check_line
+from meshkit.probes.pod.live_expectations import ExpectationState
 from probes.outages.simulation import START, Fault, Simulation, layers, target
 
 PAIR = layers("aks", "eks")
@@ -209,7 +209,7 @@ def test_windows_without_records_show_outages():
     series = target("web").series
     failures = (0, 1, 0, 3, 6, 0, 0, 6)
     windows = [Summary(series, START + 60 * i, 60, {"ok": 6 - n, "refused": n}) for i, n in enumerate(failures)]
-    found = find_outages(Records(estimate(windows, {}, {}, now=START + 480)))
+    found = find_outages(Records(estimate_episodes(windows, {}, {}, now=START + 480)))
     assert [(each.began, each.ended, each.precision_s) for each in found] == [
         (START + 180, START + 300, 60),
         (START + 420, None, 60),

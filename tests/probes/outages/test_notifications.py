@@ -8,15 +8,14 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.chunks import read_results
-from meshkit.probes.pod.config import ConfigMapSource
-from meshkit.probes.pod.job import append_results
-from meshkit.probes.pod.job_results import Job
-from meshkit.probes.pod.outages import notifier
-from meshkit.probes.pod.outages.messages import Sender
-from meshkit.probes.pod.outages.receiver import Receiver, RejectedError
-from meshkit.probes.pod.outages.storage import check_line
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.agent_config import ConfigMapSource
+from meshkit.probes.pod.job_command import append_results
+from meshkit.probes.pod.live_results import Job
+from meshkit.probes.pod.outages import outage_notifications
+from meshkit.probes.pod.outages.outage_notifications import Receiver, RejectedError, Sender
+from meshkit.probes.pod.outages.outage_storage import check_line
+from meshkit.probes.pod.result_chunks import read_results
 from probes import responders
 from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
 from probes.pod import tls
@@ -125,7 +124,7 @@ def test_warnings_can_be_turned_off():
 
 
 def test_queue_is_limited(monkeypatch):
-    monkeypatch.setattr(notifier, "MAX_WAITING", 2)
+    monkeypatch.setattr(outage_notifications, "MAX_WAITING", 2)
     run = Simulation([target("web")], Fault(20, 50), Fault(500, 530)).run(900)
     assert (len(run.messages), run.ledgers["aks"].notifier.dropped_at > 0) == (2, True)
 

@@ -7,15 +7,15 @@ import time
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.cli.probe.output import render
+from meshkit.cli.probe.probe_output import render
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import lock
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import results, schedules, webhooks
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.control import schedule_release, scheduled_results, webhooks
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import probes_file
 from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
 
 TEXT = "network: connections to the gateways on TCP 443 timed out"
@@ -49,7 +49,7 @@ def test_outages_of_older_agent_come_from_its_windows(mesh):
     window = Summary(target("web").series, time.time() - 60, 60, {"refused": 6})
     page = json.dumps({"windows": [window.as_json()]})
     mesh.clusters["aks"].answer = lambda _pod, _port, path: (404, "") if "outages" in path else (200, page)
-    (outage,) = results.collect_results(mesh.context(), "mesh", 3600).outages
+    (outage,) = scheduled_results.collect_results(mesh.context(), "mesh", 3600).outages
     assert (outage.reason, outage.ended) == ("refused", None)
 
 
@@ -72,7 +72,7 @@ def test_roles_follow_the_schedule(mesh):
     context = mesh.context()
 
     mesh_schedules.deploy_schedule(context, ScheduleSpec(entries))
-    found = schedules.read_schedules(context)["aks"].outages.nearby
+    found = schedule_release.read_schedules(context)["aks"].outages.nearby
     assert (found["shop"], "com" in found, bool(kube.get(role))) == ("targets", False, True)
 
     mesh_schedules.deploy_schedule(context, ScheduleSpec(entries, nearby=[]))
@@ -105,5 +105,5 @@ def test_url_in_file_is_refused_without_showing_it(webhook, tmp_path):
         f"probes: [{{name: a, layers: all}}]\nwebhook: {webhook}".replace("URL", "'https://h.example/canary'")
     )
     with pytest.raises(UsageError) as caught:
-        probes.load(file, ["aks", "eks"])
+        probes_file.load(file, ["aks", "eks"])
     assert "canary" not in f"{caught.value.message} {caught.value.detail} {caught.value.hint}"

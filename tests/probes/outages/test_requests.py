@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 
 from meshkit.base.pod.log import RequestError
-from meshkit.cli.probe.output import render
-from meshkit.probes.pod.outages.proxy_reader import MAX_RATE, ProxyReader
+from meshkit.cli.probe.probe_output import render
+from meshkit.probes.pod.outages.failing_requests import MAX_RATE, ProxyReader
 from meshkit.probes.probe_report import ProbeReport
 from probes.outages.simulation import START, STEP_S, Fault, Simulation, layers, target
 

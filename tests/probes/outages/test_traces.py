@@ -6,7 +6,7 @@ from meshkit.api.traces import outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.probes.control import agent_reader
-from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
+from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
 from probes.outages.simulation import START, Fault, Simulation, target
 
 HEALTHY = Diagnosis("route", "healthy", (), None, None, (), (), (), 1.0)

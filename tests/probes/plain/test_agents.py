@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.plain.agents import AgentPodRules
+from meshkit.probes.plain.plain_agents import AgentPodRules
 
 
 @pytest.mark.parametrize(("name", "is_hidden"), [("meshkit-probe-dba2f49d", True), ("company-ca", False)])

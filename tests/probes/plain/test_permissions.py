@@ -10,14 +10,14 @@ import pytest
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.probes.node_control import node_agents
-from meshkit.probes.plain import agents, installed_agents, temporary_agents
+from meshkit.probes.plain import installed_agents, plain_agents
 
 
 @pytest.mark.parametrize("verb", ["create", "get"])
 @pytest.mark.parametrize(
     ("module", "resource"),
     [
-        (temporary_agents, "pods/exec"),
+        (plain_agents, "pods/exec"),
         (installed_agents, "pods/exec"),
         (installed_agents, "pods/portforward"),
         (node_agents, "pods/exec"),
@@ -28,4 +28,4 @@ def test_role_without_one_verb_is_refused(module: Any, resource: str, verb: str)
     kube = SimpleNamespace(can=lambda wanted: (wanted.verb, wanted.resource) != (verb, resource))
     session: Any = SimpleNamespace(kube={"aks": kube})
     with pytest.raises(ForbiddenError, match=f"no permission to {verb} {resource} in"):
-        agents.require_permissions(session, PlainCluster("aks", "aks"), module.PERMISSIONS, "edit")
+        plain_agents.require_permissions(session, PlainCluster("aks", "aks"), module.PERMISSIONS, "edit")

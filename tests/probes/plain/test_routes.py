@@ -15,13 +15,13 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.pod.pod_server import create_json_page
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.probes.control import runs, sources
-from meshkit.probes.evaluation.summary import merge_summaries
-from meshkit.probes.plain import routes
-from meshkit.probes.plain.agents import Agent
-from meshkit.probes.plain.load_balancers import LoadBalancers
-from meshkit.probes.plain.settings import AgentSettings
-from meshkit.probes.pod import peer_results, responder
+from meshkit.probes.control import agent_runs
+from meshkit.probes.evaluation.probe_summary import merge_summaries
+from meshkit.probes.plain import plain_routes
+from meshkit.probes.plain.plain_agents import Agent
+from meshkit.probes.plain.plain_routes import LoadBalancers
+from meshkit.probes.plain.plain_settings import AgentSettings
+from meshkit.probes.pod import agent_responder, peer_results
 from meshkit.probes.probe_spec import ProbeSpec
 
 JOB = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "run", "namespace": "kube-system", "uid": "1"}}
@@ -35,9 +35,11 @@ def agent_of_aks(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Answer as the agent of aks, which reaches a database. Send all probes from this machine."""
     rows = [peer_results.conceal_row([*DATABASE, 1.0, 6, 0, 0, 0.0, "", 0.07])]
     page = {"source": "aks", "now": time.time(), "unhealthy": "", "rows": rows}
-    with responder.create_responder("127.0.0.1", 0, "aks", {"/recent": lambda _: create_json_page(page)}) as server:
-        monkeypatch.setattr(responder, "PORT", server.server_address[1])
-        monkeypatch.setattr(sources, "run_in_pod", lambda _kube, _pod, *rest: sources.run_locally(*rest))
+    with agent_responder.create_responder(
+        "127.0.0.1", 0, "aks", {"/recent": lambda _: create_json_page(page)}
+    ) as server:
+        monkeypatch.setattr(agent_responder, "PORT", server.server_address[1])
+        monkeypatch.setattr(agent_runs, "run_in_pod", lambda _kube, _pod, *rest: agent_runs.run_locally(*rest))
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         yield
         server.shutdown()
@@ -45,11 +47,11 @@ def agent_of_aks(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 def test_agent_that_reaches_itself_reports_no_success() -> None:
     session = FakeFederation().context()
-    found = routes.check_pods(session, AGENTS, [("aks", "eks"), ("eks", "aks")])
+    found = plain_routes.check_pods(session, AGENTS, [("aks", "eks"), ("eks", "aks")])
     assert [route.works for route in found.values()] == [False, True]
-    assert "the pod ranges may overlap" in routes.describe(session, found)[1]
-    plan = routes.create_plan([ProbeSpec("layers", every_s=0.1)], AGENTS, found)
-    windows, _ = runs.collect_windows(session, plan, runs.RunLength(2, grace_s=120))
+    assert "the pod ranges may overlap" in plain_routes.describe_routes(session, found)[1]
+    plan = plain_routes.create_plan([ProbeSpec("layers", every_s=0.1)], AGENTS, found)
+    windows, _ = agent_runs.collect_windows(session, plan, agent_runs.RunLength(2, grace_s=120))
     assert {s.source: each.is_down for s, each in merge_summaries(windows).items()} == {"aks": True, "eks": False}
 
 
@@ -57,14 +59,14 @@ def test_default_route_stays_with_pods_that_are_unreachable() -> None:
     session = FakeFederation().context()
     found = plain_probes.choose_routes(None, session, AGENTS, [("aks", "eks"), ("eks", "aks")], AgentSettings())
     assert [(route.via, route.works) for route in found.values()] == [("pods", False), ("pods", True)]
-    assert "--via public" in routes.describe(session, found)[-1]
+    assert "--via public" in plain_routes.describe_routes(session, found)[-1]
     with pytest.raises(MeshkitError, match="can't reach the pod of eks"):
-        routes.require_pods(found)
+        plain_routes.require_pods(found)
 
 
 def test_concealed_results_tell_a_broken_path_from_a_broken_target() -> None:
-    found = {("eks", "aks"): routes.Route("pods", AGENT.address)}
-    plan = routes.create_plan([ProbeSpec("layers", sources=("eks",))], AGENTS, found)
+    found = {("eks", "aks"): plain_routes.Route("pods", AGENT.address)}
+    plan = plain_routes.create_plan([ProbeSpec("layers", sources=("eks",))], AGENTS, found)
     peers = peer_results.PeerResults("eks", peer_results.find_peers(probe.as_json() for probe in plan.probes["eks"]))
     assert peers.fetch() == {}
     assert [status.state for status in peers.evaluate({DATABASE: False}, "", [DATABASE])] == ["path down"]

@@ -18,7 +18,7 @@ from typing import Any
 
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes.pod import tls
 from probes.pod.servers import CONSUL_TOKEN, NAMESPACE, TOKEN, FakeConsul, FakeKubernetes
 

@@ -6,10 +6,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from meshkit.base.pod import prometheus
-from meshkit.probes.pod.metrics import Metrics
-from meshkit.probes.pod.run import Collector
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.pod.agent_metrics import Metrics
+from meshkit.probes.pod.run_command import Collector
+from meshkit.probes.sample import Sample, Series
 from probes.pod.agents import Agent, probe, until
 from probes.pod.servers import FakeKubernetes
 

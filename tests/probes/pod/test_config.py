@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.probes.pod.config import Config, JobConfig, load_config
-from meshkit.probes.pod.main import main
+from meshkit.probes.pod.agent_commands import main
+from meshkit.probes.pod.agent_config import Config, JobConfig, load_config
 
 GOOD: dict[str, Any] = {
     "source": "aks",

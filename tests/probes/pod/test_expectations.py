@@ -7,10 +7,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.expectations import ExpectationState, SeriesExpectations
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.live_expectations import ExpectationState, SeriesExpectations
+from meshkit.probes.sample import Sample, Series
 
 SERIES = Series("aks", "eks", "web", "http")
 BEGIN = 1000.0

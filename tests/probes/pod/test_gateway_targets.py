@@ -6,10 +6,10 @@ from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.keeper_addresses import Address
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.nodes.planning import create_template
+from meshkit.probes.nodes.node_plans import create_template
 from meshkit.probes.pod.gateway_targets import update_address
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes import responders
 from probes.pod.agents import Agent, probe, until
 

@@ -9,12 +9,11 @@ from typing import Any
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.pod import history
-from meshkit.probes.pod.config_maps import ConfigMapClient
-from meshkit.probes.pod.history import History, choose_windows
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
+from meshkit.probes.pod import result_store
+from meshkit.probes.pod.config_map_client import ConfigMapClient
+from meshkit.probes.pod.result_store import History, choose_windows
+from meshkit.probes.sample import Sample, Series
 from probes.pod.servers import FakeKubernetes
 from probes.pod.test_store import _settings
 
@@ -156,4 +155,4 @@ def test_chosen_windows_have_no_gap_and_no_overlap(period_s: float) -> None:
     assert [one["begin"] for one in found[1:]] == ends[:-1]
     assert ends[-1] == now
     assert found[0]["begin"] <= now - period_s < ends[0]
-    assert len(found) <= 3 * history.MIN_WINDOWS
+    assert len(found) <= 3 * result_store.MIN_WINDOWS

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod import config
-from meshkit.probes.pod.chunks import KEY, read_results
-from meshkit.probes.pod.job import append_results
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod import agent_config
+from meshkit.probes.pod.job_command import append_results
+from meshkit.probes.pod.result_chunks import KEY, read_results
+from meshkit.probes.sample import Series
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.pod.agents import Agent, probe
@@ -102,7 +102,7 @@ def test_job_without_api_server_has_exit_code_3(agent: Agent, kubernetes: FakeKu
 
 
 def test_job_keeps_newest_results_within_limit(tmp_path: Path) -> None:
-    given = config.ConfigMapSource(
+    given = agent_config.ConfigMapSource(
         "consul", segment_bytes=1024, server="https://localhost", service_account=str(tmp_path)
     )
     item: dict[str, Any] = {}
@@ -117,7 +117,7 @@ def test_job_keeps_newest_results_within_limit(tmp_path: Path) -> None:
 
 def test_job_keeps_labels_of_configmap() -> None:
     # If the labels were missing, Helm would refuse to manage the ConfigMap.
-    given = config.ConfigMapSource("consul")
+    given = agent_config.ConfigMapSource("consul")
     labels, annotations = {"app.kubernetes.io/managed-by": "Helm"}, {"meta.helm.sh/release-name": "mesh-probe-schedule"}
     item = {"metadata": {"labels": labels, "annotations": annotations, "resourceVersion": "7", "uid": "u"}}
     summary = Summary(Series("aks", "eks", "web", "mesh"), 0.0, 1.0, {"ok": 1})

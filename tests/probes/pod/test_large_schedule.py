@@ -13,7 +13,7 @@ from charts import rendering
 from linux_only import needs_linux
 from meshkit.probes import packed_schedule
 from meshkit.probes.probe import Probe, create_target
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes.pod.agents import Agent, until
 from probes.pod.servers import FakeKubernetes
 

@@ -12,16 +12,15 @@ from typing import Any
 import pytest
 
 from meshkit.base.pod import pod_http
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.pod import config
-from meshkit.probes.pod.job import append_results
-from meshkit.probes.pod.job_results import Job
-from meshkit.probes.pod.live_results import LiveResults
-from meshkit.probes.pod.recent import COLUMNS
-from meshkit.probes.pod.schedule import create_schedule
+from meshkit.probes.pod import agent_config
+from meshkit.probes.pod.agent_schedule import create_schedule
+from meshkit.probes.pod.job_command import append_results
+from meshkit.probes.pod.live_results import Job, LiveResults
+from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.probes.probe import Probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.pod.agents import DEADLINE_S, Agent, probe, until
@@ -130,7 +129,7 @@ def test_certificate_of_sidecar_is_from_mesh(verify: str, points: int) -> None:
 def read_job(*reasons: dict[str, int]) -> LiveResults:
     """Return the results of an hourly CronJob of an earlier release, whose jobs began at hour 1, 2 and so on."""
     summaries = [Summary(SERIES, hour * HOUR, 20.0, each) for hour, each in enumerate(reasons, 1)]
-    item = append_results({}, "results", config.ConfigMapSource("consul"), summaries) if summaries else {}
+    item = append_results({}, "results", agent_config.ConfigMapSource("consul"), summaries) if summaries else {}
     live = LiveResults("aks")
     live.jobs = [Job([probe("p", 1) | {"expect": ["reachable"]}], HOUR, item, known_at=0.0)]
     return live

@@ -12,17 +12,17 @@ import pytest
 
 from linux_only import needs_linux
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
-from meshkit.probes.pod import config, mesh_certificate
+from meshkit.probes.pod import agent_config, mesh_certificate
 from probes.pod import tls
 from probes.pod.agents import Agent, until
 from probes.pod.servers import CONSUL_TOKEN, FakeConsul, FakeKubernetes
 
 
 @pytest.fixture
-def settings(tmp_path: Path, consul: FakeConsul) -> config.CertificateSource:
+def settings(tmp_path: Path, consul: FakeConsul) -> agent_config.CertificateSource:
     (tmp_path / "ca.crt").write_text(tls.ca())
     (tmp_path / "consul-token").write_text(CONSUL_TOKEN + "\n")
-    return config.CertificateSource(
+    return agent_config.CertificateSource(
         consul.url,
         "server.aks.consul",
         str(tmp_path / "ca.crt"),
@@ -33,7 +33,7 @@ def settings(tmp_path: Path, consul: FakeConsul) -> config.CertificateSource:
 
 
 def test_fetch_stores_matching_private_files(
-    settings: config.CertificateSource,
+    settings: agent_config.CertificateSource,
 ) -> None:
     begin, end = mesh_certificate.fetch(settings)
     folder = Path(settings.directory)
@@ -60,7 +60,7 @@ def test_fetch_stores_matching_private_files(
     ],
 )
 def test_fetch_errors_are_one_line(
-    settings: config.CertificateSource, change: dict[str, str], kind: type[MeshkitError]
+    settings: agent_config.CertificateSource, change: dict[str, str], kind: type[MeshkitError]
 ) -> None:
     with pytest.raises(kind) as failed:
         mesh_certificate.fetch(dataclasses.replace(settings, **change))
@@ -68,7 +68,7 @@ def test_fetch_errors_are_one_line(
     assert CONSUL_TOKEN not in failed.value.message
 
 
-def test_fetch_reads_renewed_token(settings: config.CertificateSource, consul: FakeConsul) -> None:
+def test_fetch_reads_renewed_token(settings: agent_config.CertificateSource, consul: FakeConsul) -> None:
     consul.tokens = {"renewed"}
     with pytest.raises(ForbiddenError, match="mesh-probe-aks"):
         mesh_certificate.fetch(settings)
@@ -77,7 +77,7 @@ def test_fetch_reads_renewed_token(settings: config.CertificateSource, consul: F
 
 
 @pytest.mark.parametrize("token", ["one\r\nX-Other: two", "\u2713canary"])
-def test_errors_do_not_contain_invalid_token(settings: config.CertificateSource, token: str) -> None:
+def test_errors_do_not_contain_invalid_token(settings: agent_config.CertificateSource, token: str) -> None:
     Path(settings.token_file).write_text(token, encoding="utf-8", newline="")
     with pytest.raises(UnreachableError) as failed:
         mesh_certificate.fetch(settings)
@@ -99,7 +99,7 @@ def test_errors_do_not_contain_invalid_token(settings: config.CertificateSource,
     ],
 )
 def test_invalid_response_does_not_change_files(
-    settings: config.CertificateSource, consul: FakeConsul, reply: tuple[int, bytes]
+    settings: agent_config.CertificateSource, consul: FakeConsul, reply: tuple[int, bytes]
 ) -> None:
     mesh_certificate.fetch(settings)
     before = {path: path.read_bytes() for path in Path(settings.directory).iterdir()}
@@ -109,7 +109,7 @@ def test_invalid_response_does_not_change_files(
     assert {path: path.read_bytes() for path in Path(settings.directory).iterdir()} == before
 
 
-def test_fetch_rejects_expired_certificate(settings: config.CertificateSource, consul: FakeConsul) -> None:
+def test_fetch_rejects_expired_certificate(settings: agent_config.CertificateSource, consul: FakeConsul) -> None:
     consul.life_s, consul.age_s = 60.0, 3600.0
     with pytest.raises(UnreachableError, match="expired certificate"):
         mesh_certificate.fetch(settings)
@@ -119,7 +119,7 @@ def _total(agent: Agent, *labels: str) -> float:
     return agent.metric("meshkit_probes_total", *labels) or 0.0
 
 
-def test_fetch_keeps_unchanged_files(settings: config.CertificateSource) -> None:
+def test_fetch_keeps_unchanged_files(settings: agent_config.CertificateSource) -> None:
     # Rewriting unchanged files would make probes reload them.
     roots = Path(settings.directory, "roots.pem")
     mesh_certificate.fetch(settings)

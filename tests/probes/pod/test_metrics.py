@@ -19,12 +19,10 @@ from hypothesis import strategies as st
 from meshkit.base.errors import UnreachableError
 from meshkit.base.pod import prometheus
 from meshkit.base.pod.prometheus import MetricFamily
-from meshkit.probes.evaluation.stats import Sketch
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod import otlp
-from meshkit.probes.pod.metrics import BOUNDS, Histogram, Metrics
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Sketch, Summary
+from meshkit.probes.pod import agent_metrics
+from meshkit.probes.pod.agent_metrics import BOUNDS, Histogram, Metrics
+from meshkit.probes.sample import Sample, Series
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z_]+="(?:[^"\\\n]|\\["\\n])*",?)*)\})? (\S+)')
 
@@ -146,7 +144,7 @@ def test_ten_thousand_lines_are_formatted_within_50_ms() -> None:
 def test_otlp_has_same_values_as_exposition() -> None:
     metrics = Metrics("aks")
     metrics.add(result(Series("aks", "eks", "web", "mesh"), 0.07))
-    document = otlp.create_request(metrics.families(), 100.0, 160.0, (("service.name", "agent"),))
+    document = agent_metrics.create_otlp_request(metrics.families(), 100.0, 160.0, (("service.name", "agent"),))
     (resource,) = json.loads(json.dumps(document))["resourceMetrics"]
     assert resource["resource"]["attributes"] == [{"key": "service.name", "value": {"stringValue": "agent"}}]
     found = {metric["name"]: metric for metric in resource["scopeMetrics"][0]["metrics"]}
@@ -165,7 +163,7 @@ def test_otlp_units_keep_names_in_prometheus() -> None:
     # Prometheus adds each unit to the name, unless the name already contains the unit.
     metrics = Metrics("aks")
     metrics.add(result(Series("aks", "eks", "web", "mesh"), 0.07))
-    (resource,) = otlp.create_request(metrics.families(), 100.0, 160.0, ())["resourceMetrics"]
+    (resource,) = agent_metrics.create_otlp_request(metrics.families(), 100.0, 160.0, ())["resourceMetrics"]
     units = {metric["name"]: metric["unit"] for metric in resource["scopeMetrics"][0]["metrics"]}
     assert (units["probe_success"], units["probe_duration_seconds"]) == ("", "s")
     assert {unit for name, unit in units.items() if not name.endswith("_seconds")} == {""}
@@ -198,7 +196,7 @@ def collector(status: int) -> Iterator[tuple[str, list[Any]]]:
 
 def test_export_sends_metrics() -> None:
     with collector(200) as (url, got):
-        otlp.export(f"{url}/", Metrics("aks").families(), 1.0, ())
+        agent_metrics.export_otlp(f"{url}/", Metrics("aks").families(), 1.0, ())
     ((path, document),) = got
     assert path == "/v1/metrics"
     assert document["resourceMetrics"]
@@ -206,7 +204,7 @@ def test_export_sends_metrics() -> None:
 
 def test_export_raises_error_if_refused() -> None:
     with collector(503) as (url, _), pytest.raises(UnreachableError, match="HTTP 503"):
-        otlp.export(url, Metrics("aks").families(), 1.0, ())
+        agent_metrics.export_otlp(url, Metrics("aks").families(), 1.0, ())
 
 
 def test_exposition_contains_only_numbers() -> None:

@@ -15,8 +15,8 @@ from linux_only import require_linux
 from meshkit.base.pod import pod_http, prometheus
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.mechanisms import dns
-from meshkit.probes.nodes import diagnosis, planning
-from meshkit.probes.pod import node_agent, node_metrics
+from meshkit.probes.nodes import node_faults, node_plans
+from meshkit.probes.pod import node_agent, node_collector
 from meshkit.probes.pod.node_agent import NodeProber, Reporter
 from meshkit.probes.pod.node_collector import NodeCollector
 from meshkit.probes.pod.node_protocol import MAX_BODY_BYTES, create_json_server
@@ -31,7 +31,7 @@ class Cluster:
     def __init__(self, port):
         self.now = 0.0
         self.numbers = [1, 2, 3]
-        peers, _ = planning.create_own_templates(ProbeSpec("layers", every_s=0.01), port)
+        peers, _ = node_plans.create_own_templates(ProbeSpec("layers", every_s=0.01), port)
         settings = {"cluster": "aks", "namespace": "x", "selector": "app=x", "by": "node", "probes": [peers.as_json()]}
         self.collector = NodeCollector(settings, self.list_objects, lambda: self.now)
         self.collector.refresh()
@@ -88,12 +88,12 @@ def test_agents_get_their_probes_and_find_the_closed_port(cluster, url):
     finally:
         for prober in probers:
             prober.stop()
-    (fault,) = diagnosis.find_faults(cluster.collector.get_results())
+    (fault,) = node_faults.find_faults(cluster.collector.get_results())
     assert (fault.text, fault.reason) == ("other nodes can't reach aks-3; the other 2 nodes are reachable", "refused")
 
     cluster.numbers.remove(3)
     cluster.collector.refresh()
-    assert not diagnosis.find_faults(cluster.collector.get_results())
+    assert not node_faults.find_faults(cluster.collector.get_results())
 
 
 def test_agent_without_reports_becomes_silent(cluster):
@@ -149,7 +149,7 @@ def test_cluster_domain_comes_from_the_search_list(tmp_path, monkeypatch):
 @pytest.mark.parametrize("number", [10, 100])
 def test_metrics_grow_linearly_and_name_the_node(number):
     results = Network(create_nodes(number), break_node("aks-2", 0.2), has_latencies=True).measure(10.0)
-    lines = prometheus.format_metrics(node_metrics.list_families(results)).splitlines()
+    lines = prometheus.format_metrics(node_collector.list_families(results)).splitlines()
     of_faults = [line for line in lines if line.startswith("meshkit_node_fault")]
     assert sum(not line.startswith("#") for line in lines) == 2 * 4 * number + len(of_faults) + 1
     assert of_faults
@@ -161,6 +161,6 @@ def test_metrics_grow_linearly_and_name_the_node(number):
 def test_metrics_have_expectations_and_no_allowed_fault(expectation, is_met):
     results = Network(create_nodes(10), break_node("aks-2", 0.2), has_latencies=True).measure(10.0)
     expected = {summary.series.destination: [expectation] for summary in results.summaries}
-    families = {each.name: each.points for each in node_metrics.list_families(replace(results, expected=expected))}
+    families = {each.name: each.points for each in node_collector.list_families(replace(results, expected=expected))}
     assert all(value for _, value in families["meshkit_node_expectation_met"]) == is_met
     assert (not families["meshkit_node_fault_loss_ratio"]) == is_met

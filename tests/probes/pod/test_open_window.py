@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.open_window import OpenWindow
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.result_store import OpenWindow
+from meshkit.probes.sample import Series
 
 SERIES = Series("aks", "eks", "web", "mesh")
 

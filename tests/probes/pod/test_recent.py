@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod.recent import COLUMNS, RecentSeries
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod.recent_results import COLUMNS, RecentSeries
+from meshkit.probes.sample import Sample, Series
 
 SERIES = Series("aks", "eks", "gateway", "network")
 

@@ -7,12 +7,12 @@ import socket
 from contextlib import suppress
 from types import SimpleNamespace
 
-from meshkit.probes.pod import responder
+from meshkit.probes.pod import agent_responder
 
 
 def ask(padding: int) -> bytes:
     with (
-        responder.create_responder("127.0.0.1", 0, "aks", {}) as server,
+        agent_responder.create_responder("127.0.0.1", 0, "aks", {}) as server,
         socket.create_connection(server.socket.getsockname()) as client,
         client.makefile("rb") as stream,
         suppress(ConnectionResetError),
@@ -25,9 +25,9 @@ def ask(padding: int) -> bytes:
 
 def test_only_small_requests_get_response():
     assert b'"aks"' in ask(1000)
-    assert ask(responder.MAX_HEAD_BYTES) == b""
+    assert ask(agent_responder.MAX_HEAD_BYTES) == b""
 
 
 def test_slow_request_gets_no_response(monkeypatch):
-    monkeypatch.setattr(responder, "time", SimpleNamespace(monotonic=itertools.count(step=6).__next__))
+    monkeypatch.setattr(agent_responder, "time", SimpleNamespace(monotonic=itertools.count(step=6).__next__))
     assert ask(0) == b""

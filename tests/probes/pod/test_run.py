@@ -13,10 +13,10 @@ from typing import IO, Any
 
 import pytest
 
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.udp import UdpTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 from probes.pod.agents import probe
 
 ARGV = [sys.executable, "-m", "meshkit.probes.pod", "run"]

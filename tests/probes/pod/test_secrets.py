@@ -7,10 +7,10 @@ import pytest
 
 from meshkit.base.errors import NotFoundError, UnreachableError
 from meshkit.probes import packed_schedule
-from meshkit.probes.pod import config
+from meshkit.probes.pod import agent_config
 from meshkit.probes.probe import Probe, create_target
+from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import CONSENT, SecretReference
-from meshkit.probes.series import Series
 from meshkit.probes.transport.secret_values import SecretReader
 from probes.pod.agents import until
 from probes.sites import reply, serve_site
@@ -75,8 +75,10 @@ def test_job_reads_secret_but_no_file(agent, kubernetes):
 def test_config_map_cannot_redirect_tokens_of_job(tmp_path):
     edited = {"kubernetes": {"namespace": "a", "server": "https://other.test"}, "identity": {"token_file": "/a"}}
     (tmp_path / "job.json").write_text(json.dumps({"probes": [], "count": 1, **edited}))
-    loaded = config.load_config(tmp_path / "job.json", config.JobConfig, '{"kubernetes": {"namespace": "b"}}')
-    assert (loaded.identity, loaded.kubernetes) == (None, config.ConfigMapSource("b"))
+    loaded = agent_config.load_config(
+        tmp_path / "job.json", agent_config.JobConfig, '{"kubernetes": {"namespace": "b"}}'
+    )
+    assert (loaded.identity, loaded.kubernetes) == (None, agent_config.ConfigMapSource("b"))
 
 
 @pytest.mark.parametrize(("error", "key"), [(UnreachableError, "value"), (NotFoundError, "error")])

@@ -12,13 +12,12 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.pod import config
-from meshkit.probes.pod.chunks import KEY, MAX_BYTES, read_results
-from meshkit.probes.pod.config_maps import ConfigMapClient
-from meshkit.probes.pod.store import SEGMENT, Store
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.pod import agent_config
+from meshkit.probes.pod.config_map_client import ConfigMapClient
+from meshkit.probes.pod.result_chunks import KEY, MAX_BYTES, read_results
+from meshkit.probes.pod.result_store import SEGMENT, Store
+from meshkit.probes.sample import Sample, Series
 from probes.pod import tls
 from probes.pod.servers import NAMESPACE, TOKEN, FakeKubernetes
 
@@ -38,13 +37,13 @@ def window(begin: float, series: int = 3) -> list[dict[str, Any]]:
     return found
 
 
-def _settings(folder: Path, kubernetes: FakeKubernetes, **changes: Any) -> config.ConfigMapSource:
+def _settings(folder: Path, kubernetes: FakeKubernetes, **changes: Any) -> agent_config.ConfigMapSource:
     account = folder / "account"
     account.mkdir(exist_ok=True)
     (account / "token").write_text(TOKEN)
     (account / "ca.crt").write_text(tls.ca())
     given = {"segments": COUNT, "segment_bytes": SIZE} | changes
-    return config.ConfigMapSource(NAMESPACE, server=kubernetes.url, service_account=str(account), **given)
+    return agent_config.ConfigMapSource(NAMESPACE, server=kubernetes.url, service_account=str(account), **given)
 
 
 def _store(folder: Path, kubernetes: FakeKubernetes, **changes: Any) -> Store:

@@ -6,8 +6,8 @@ import pytest
 
 from meshkit.api.python_arguments import as_pairs
 from meshkit.base.errors import UsageError
-from meshkit.probes.specs import probes
-from meshkit.probes.specs.target_options import parse_target
+from meshkit.probes.specs import probes_file
+from meshkit.probes.specs.probe_request import parse_target
 
 CANARY = "zq7zq7"
 HTTP = "http: {url: 'https://a.test', %s}"
@@ -72,7 +72,7 @@ def test_invalid_option_has_clear_error(tmp_path, entry, text):
     file = tmp_path / "probes.yaml"
     file.write_text(f"probes:\n- {{name: a, {entry}}}\n")
     with pytest.raises(UsageError) as raised:
-        probes.load(file, ["aks", "eks"])
+        probes_file.load(file, ["aks", "eks"])
     assert text in raised.value.text
     assert CANARY not in raised.value.text
 
@@ -109,11 +109,11 @@ def test_usual_spellings_of_other_tools_are_accepted(tmp_path):
     file = tmp_path / "probes.yaml"
     fields = "statuses: [], headers: {Accept: a, X-Version: 1.10, Cookie: lang=en}, contains: 404"
     file.write_text(f"probes:\n- {{name: a, {HTTP % fields}, labels: {{tier: 1, team: 'a\xa0👩\u200d💻'}}}}\n")
-    (entry,) = probes.load(file, ["aks"]).entries
+    (entry,) = probes_file.load(file, ["aks"]).entries
     assert entry.target["headers"] == ["Accept: a", "X-Version: 1.10", "Cookie: lang=en"]
     assert (entry.target["contains"], entry.labels["tier"]) == ("404", "1")
 
 
 def test_target_takes_headers_as_mapping():
     entry = {"name": "a", "http": {"url": "http://a", **parse_target("http", ["headers={A: 1.10}", "headers=B: c"])}}
-    assert probes.from_arguments(entry, ["aks"], 1, 1, "").target["headers"] == ["A: 1.10", "B: c"]
+    assert probes_file.from_arguments(entry, ["aks"], 1, 1, "").target["headers"] == ["A: 1.10", "B: c"]

@@ -23,11 +23,11 @@ from meshkit.base.config.datacenter_names import LEGAL_NAME
 from meshkit.base.errors import UsageError
 from meshkit.probes import mechanisms
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs import probe_fields, probe_schema, probes
-from meshkit.probes.specs.probe_budget import MAX_PER_SECOND, MAX_SERIES, calculate_load
+from meshkit.probes.specs import probe_fields, probe_schema, probes_file
 from meshkit.probes.specs.probe_schema import KINDS, MAX_ENTRIES, MECHANISMS
+from meshkit.probes.specs.probes_file import MAX_PER_SECOND, MAX_SERIES, calculate_load
 
 DATACENTERS = ("aks", "eks", "gke")
 CANARY = "hunter2canary"
@@ -70,7 +70,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def loaded(path: Path, text: str | bytes, datacenters: Sequence[str] = DATACENTERS) -> tuple[ProbeSpec, ...]:
     path.write_bytes(text if isinstance(text, bytes) else text.encode(errors="surrogatepass"))
-    return probes.load(path, datacenters).entries
+    return probes_file.load(path, datacenters).entries
 
 
 def refused(path: Path, text: str | bytes, datacenters: Sequence[str] = DATACENTERS) -> UsageError:
@@ -102,7 +102,7 @@ def test_lists_with_one_item_can_be_strings(file: Path) -> None:
 def test_dash_reads_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", SimpleNamespace(buffer=io.BytesIO(b"probes: 1\n")))
     with pytest.raises(UsageError, match=r"^standard input:1: probes: expected a list"):
-        probes.load("-", DATACENTERS)
+        probes_file.load("-", DATACENTERS)
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
@@ -265,7 +265,7 @@ def test_all_problems_are_listed_by_line(file: Path) -> None:
 
 def test_missing_file_is_reported(file: Path) -> None:
     with pytest.raises(UsageError, match=r"probes\.yaml: file not found") as caught:
-        probes.load(file, DATACENTERS)
+        probes_file.load(file, DATACENTERS)
     assert caught.value.hint == "show an example: meshkit probe schedule --help"
 
 
@@ -450,7 +450,7 @@ CHANGES = st.lists(st.tuples(st.integers(0, len(FULL)), st.integers(0, 12), PIEC
 def check_outcome(path: Path, content: bytes) -> None:
     path.write_bytes(content)
     try:
-        wanted = probes.load(path, DATACENTERS).entries
+        wanted = probes_file.load(path, DATACENTERS).entries
     except UsageError as error:
         check_refusal(error)
     else:

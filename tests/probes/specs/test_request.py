@@ -7,12 +7,11 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.cli.probe.options import PaceOptions, Selection
-from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.cli.probe.probe_options import PaceOptions, Selection
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs import request, service_location
-from meshkit.probes.specs.request import Pace
-from meshkit.probes.specs.service_location import Address, ServiceLocation
+from meshkit.probes.specs import probe_request
+from meshkit.probes.specs.probe_request import Address, Pace, ServiceLocation
 
 DATACENTERS = ("aks", "eks", "prod-eu")
 TIMING = Pace(0.2, 3.0, count=20)
@@ -20,7 +19,9 @@ TIMING = Pace(0.2, 3.0, count=20)
 
 def create_spec(expect: tuple[str, ...] = (), **arguments: Any) -> ProbeSpec:
     chosen = Selection(**arguments)
-    return request.create_spec(request.ProbeRequest(*chosen.ends, **chosen.settings), DATACENTERS, TIMING, expect)
+    return probe_request.create_spec(
+        probe_request.ProbeRequest(*chosen.ends, **chosen.settings), DATACENTERS, TIMING, expect
+    )
 
 
 @pytest.mark.parametrize(
@@ -38,7 +39,7 @@ def create_spec(expect: tuple[str, ...] = (), **arguments: Any) -> ProbeSpec:
     ],
 )
 def test_parse_destination(text: str, expected: ServiceLocation | Address) -> None:
-    assert service_location.parse_destination(text, DATACENTERS) == expected
+    assert probe_request.parse_destination(text, DATACENTERS) == expected
 
 
 @pytest.mark.parametrize(
@@ -55,7 +56,7 @@ def test_parse_destination(text: str, expected: ServiceLocation | Address) -> No
 )
 def test_invalid_destination_is_usage_error(text: str, words: str) -> None:
     with pytest.raises(UsageError) as caught:
-        service_location.parse_destination(text, DATACENTERS)
+        probe_request.parse_destination(text, DATACENTERS)
     assert words in caught.value.message
     assert caught.value.hint
 
@@ -69,13 +70,13 @@ def test_invalid_destination_is_usage_error(text: str, words: str) -> None:
     ],
 )
 def test_parse_source(text: str, expected: ServiceLocation) -> None:
-    assert service_location.parse_source(text, DATACENTERS) == expected
+    assert probe_request.parse_source(text, DATACENTERS) == expected
 
 
 @pytest.mark.parametrize("text", ["db.example:5432", "loacl", "https://a/", ""])
 def test_invalid_source_is_usage_error(text: str) -> None:
     with pytest.raises(UsageError, match="unknown datacenter") as caught:
-        service_location.parse_source(text, DATACENTERS)
+        probe_request.parse_source(text, DATACENTERS)
     assert "local for this machine" in caught.value.hint
 
 
@@ -226,13 +227,13 @@ def test_invalid_arguments_are_usage_errors(words: dict[str, Any], expected: str
 
 
 def parse(*values: Any, **options: Any) -> Pace:
-    return request.parse_pace(**vars(PaceOptions(*values, **options)))
+    return probe_request.parse_pace(**vars(PaceOptions(*values, **options)))
 
 
 def test_parse_pace() -> None:
     assert parse() == Pace(0.2, 3.0, count=20)
     assert parse(interval="1s", duration="1m", timeout="500ms") == Pace(1.0, 0.5, for_s=60.0)
-    assert request.parse_pace("path") == Pace(10.0, 15.0, count=1)
+    assert probe_request.parse_pace("path") == Pace(10.0, 15.0, count=1)
     assert parse(count=3, rate=50) == Pace(0.02, 3.0, count=3)
 
 
@@ -264,4 +265,4 @@ def test_invalid_pace_is_usage_error(arguments: tuple[Any, ...], words: str) -> 
 
 def test_too_many_probes_per_second_are_refused() -> None:
     with pytest.raises(UsageError, match="probes per second from aks, but at most 1000 are allowed"):
-        request.create_spec(request.ProbeRequest(["aks"]), DATACENTERS, Pace(0.001, 3.0, count=1))
+        probe_request.create_spec(probe_request.ProbeRequest(["aks"]), DATACENTERS, Pace(0.001, 3.0, count=1))

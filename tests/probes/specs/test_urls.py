@@ -8,7 +8,7 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs.request import ProbeRequest, create_spec, parse_pace
+from meshkit.probes.specs.probe_request import ProbeRequest, create_spec, parse_pace
 
 CANARY = "canary3f9a1c"
 

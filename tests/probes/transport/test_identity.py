@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from linux_only import needs_linux
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.reasons import ProbeFailed
-from meshkit.probes.transport.identity import ContextOptions, MeshCertificate, TlsContexts
 from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.tls_contexts import ContextOptions, MeshCertificate, TlsContexts
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.once import observe

@@ -14,8 +14,8 @@ import pytest
 from linux_only import needs_linux
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import loop as loops
-from meshkit.probes.transport.loop import (
+from meshkit.probes.transport import probe_loop
+from meshkit.probes.transport.probe_loop import (
     BATCH,
     ENDED_DEADLINES_LIMIT,
     READ,
@@ -110,7 +110,7 @@ def test_many_received_answers_precede_deadlines(loop: Loop) -> None:
 def test_endless_events_do_not_delay_deadline(
     loop: Loop, monkeypatch: pytest.MonkeyPatch, pair: tuple[socket.socket, socket.socket]
 ) -> None:
-    monkeypatch.setattr(loops, "BATCH", 2)
+    monkeypatch.setattr(probe_loop, "BATCH", 2)
     with ExitStack() as stack:
 
         def chatter(here: socket.socket) -> Callable[[Sample], Steps]:

@@ -20,8 +20,8 @@ from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport import names
-from meshkit.probes.transport.names import parse_address
+from meshkit.probes.transport import host_names
+from meshkit.probes.transport.host_names import parse_address
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.once import SERIES, observe
@@ -38,7 +38,7 @@ def hanging(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
             release.wait()
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port or 0))]
 
-    monkeypatch.setattr(names.socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(host_names.socket, "getaddrinfo", getaddrinfo)
     yield asked
     release.set()
 
@@ -64,7 +64,7 @@ def test_resolver_that_hangs_does_not_delay_deadline(hanging: list[str]) -> None
 
 def test_probes_of_one_name_share_a_lookup(hanging: list[str]) -> None:
     with responders.tcp(lambda connection: connection.recv(1)) as port:
-        targets = [TcpTarget("dead.hangs", port)] * (names.THREADS + 8) + [TcpTarget("alive.test", port)]
+        targets = [TcpTarget("dead.hangs", port)] * (host_names.THREADS + 8) + [TcpTarget("alive.test", port)]
         reasons = [sample.reason for sample in run(targets, 0.5)]
     assert sorted(set(reasons)) == ["ok", "timeout_resolve"]
     assert reasons.count("ok") == 1
@@ -79,7 +79,7 @@ def test_many_names_are_resolved_concurrently(hanging: list[str]) -> None:
 
 
 def test_empty_answer_of_resolver_is_name_no_data(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(names.socket, "getaddrinfo", lambda *_, **__: [])
+    monkeypatch.setattr(host_names.socket, "getaddrinfo", lambda *_, **__: [])
     assert observe(TcpTarget("name.test", 80)).reason == "name_no_data"
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from linux_only import needs_icmp, needs_linux
-from meshkit.probes.transport import packet_timestamps
-from meshkit.probes.transport.packet_timestamps import Message
+from meshkit.probes.transport import timed_sockets
+from meshkit.probes.transport.timed_sockets import Message
 
 pytestmark = needs_linux("packet timestamps")
 
@@ -30,7 +30,7 @@ def unstamped(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     Tests set the number of packets in the returned list.
     """
-    left, real = [0], packet_timestamps.receive
+    left, real = [0], timed_sockets.receive
 
     def receive(endpoint: socket.socket, size: int, flags: int = 0) -> Message | None:
         message = real(endpoint, size, flags)
@@ -39,20 +39,20 @@ def unstamped(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         left[0] -= 1
         return message._replace(stamp=0)
 
-    monkeypatch.setattr(packet_timestamps, "receive", receive)
+    monkeypatch.setattr(timed_sockets, "receive", receive)
     return left
 
 
 def test_enable_globally_waits_for_timestamp(unstamped: list[int]) -> None:
     unstamped[0] = 3
-    with packet_timestamps.enable_globally():
+    with timed_sockets.enable_timestamps_globally():
         assert unstamped == [0]
 
 
 def test_enable_globally_stops_waiting(unstamped: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(packet_timestamps, "STAMPING_NS", 1_000_000)
+    monkeypatch.setattr(timed_sockets, "STAMPING_NS", 1_000_000)
     unstamped[0] = 1 << 30
-    with packet_timestamps.enable_globally():
+    with timed_sockets.enable_timestamps_globally():
         assert 0 < unstamped[0] < 1 << 30
 
 

@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from meshkit.probes.transport.poller import PortablePoller
+from meshkit.probes.transport.probe_loop import PortablePoller
 
 WRITE = selectors.EVENT_WRITE
 WRITE_ONCE = WRITE | PortablePoller.ONE_SHOT

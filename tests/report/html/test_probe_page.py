@@ -9,13 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK
-from meshkit.probes.evaluation.stats import Sketch
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.connection_layers import LAYERS, MESH, NETWORK
+from meshkit.probes.evaluation.probe_summary import Sketch, Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Sample, Series
 from meshkit.report.html.latency_charts import (
     MAX_POINTS,
     STEPS,

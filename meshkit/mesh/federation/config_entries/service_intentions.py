@@ -15,7 +15,7 @@ from meshkit.mesh.federation import compare_and_set, primary_guards
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import stores
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import command_records
+from meshkit.probes.control import recorded_changes
 
 TASK = "intentions"
 
@@ -58,7 +58,7 @@ def write(context: Context, wanted: Intention, *, dry_run: bool = False) -> bool
     with primary_guards.change_without_lock(context):
         changed = compare_and_set.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
-        command_records.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
+        recorded_changes.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
         _note_unknown(context, consul, wanted)
 
     def wait(dc: Datacenter) -> None:
@@ -82,7 +82,7 @@ def remove(context: Context, source: str, destination: str, *, dry_run: bool = F
     with primary_guards.change_without_lock(context):
         existed = compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
     if existed:
-        command_records.record_command(context, f"intentions delete {source} {destination}")
+        recorded_changes.record_command(context, f"intentions delete {source} {destination}")
     return existed
 
 

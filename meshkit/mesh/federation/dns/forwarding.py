@@ -20,13 +20,13 @@ from meshkit.mesh.federation.dns import configuration, obstacles
 from meshkit.mesh.federation.dns.configuration import NAMESPACE, Configuration
 from meshkit.mesh.federation.dns.forwarding_state import find_change, is_enabled
 from meshkit.mesh.federation.dns.manual_commands import create_commands, is_left_to_exports
-from meshkit.probes.control import agent_reader, runs
-from meshkit.probes.control.runs import ProbePlan, RunLength
-from meshkit.probes.evaluation.summary import merge_summaries
+from meshkit.probes.control import agent_reader, agent_runs
+from meshkit.probes.control.agent_runs import ProbePlan, RunLength
+from meshkit.probes.evaluation.probe_summary import merge_summaries
 from meshkit.probes.mechanisms.dns import SYSTEM, DnsTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.reasons import OK, REASONS
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 TASK = "dns"
 LOOKUP_TIMEOUT_S = 3.0
@@ -133,7 +133,7 @@ def find_failure(context: Context, source: Datacenter, *, server: str = SYSTEM, 
         )
         for name, dc in names.items()
     )
-    windows, missing = runs.collect_windows(context, ProbePlan({source.name: probes}), RunLength(count=1))
+    windows, missing = agent_runs.collect_windows(context, ProbePlan({source.name: probes}), RunLength(count=1))
     if missing:
         return f"can't look up names: {missing[source.name]}"
     found = {series.destination: summary for series, summary in merge_summaries(windows).items()}

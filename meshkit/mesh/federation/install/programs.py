@@ -8,7 +8,7 @@ from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.keeper.keeper_program import KEEPER, get_archive_name
-from meshkit.probes.control import probe_agent
+from meshkit.probes.control import agent_config_maps
 
 KEEPER_LABELS = {"app": "mesh-probe", "component": "keeper"}
 KEEPER_SELECTOR = "app=mesh-probe,component=keeper"
@@ -16,7 +16,7 @@ KEEPER_SELECTOR = "app=mesh-probe,component=keeper"
 
 def create_config_maps(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> None:
     """Create the missing ConfigMaps of the agent and the keeper."""
-    probe_agent.create_config_maps(context, datacenter, release.values)
+    agent_config_maps.create_config_maps(context, datacenter, release.values)
     if is_keeper_missing(context, datacenter):
         archive = manifests.create_object("ConfigMap", get_archive_name(), datacenter)
         archive["metadata"]["labels"] |= KEEPER_LABELS
@@ -33,7 +33,7 @@ def is_keeper_missing(context: Context, datacenter: Datacenter) -> bool:
 
 def delete_old_archives(context: Context, datacenter: Datacenter) -> None:
     """Delete the programs of earlier versions."""
-    probe_agent.delete_old_archives(context, datacenter)
+    agent_config_maps.delete_old_archives(context, datacenter)
     for name in _list_keepers(context, datacenter):
         if name != get_archive_name():
             context.kube[datacenter.name].delete(Ref("ConfigMap", name, datacenter.namespace))

@@ -16,9 +16,8 @@ from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import PORTS_ANNOTATION, Pair
 from meshkit.mesh.federation.probe_targets import mesh_runs
-from meshkit.probes.bandwidth.proxies import Container, Proxy
-from meshkit.probes.bandwidth.results import MESH
-from meshkit.probes.bandwidth.transfers import Path
+from meshkit.probes.bandwidth.bandwidth_report import MESH
+from meshkit.probes.bandwidth.transfers import Container, Path, Proxy
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_reader import find_agent_pod
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.probe_targets import targets
-from meshkit.probes.control import runs
-from meshkit.probes.control.runs import RunLength
-from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.evaluation.summary import merge_summaries
+from meshkit.mesh.federation.probe_targets import mesh_runs
+from meshkit.probes.control import agent_runs
+from meshkit.probes.control.agent_runs import RunLength
+from meshkit.probes.evaluation.connection_layers import NETWORK
+from meshkit.probes.evaluation.probe_summary import merge_summaries
 from meshkit.probes.probe_spec import ProbeSpec
 
 SPEC = ProbeSpec("latency", layers=(NETWORK,), every_s=0.2, timeout_s=2.0)
@@ -24,8 +24,8 @@ Latencies = Mapping[tuple[str, str], float]
 
 def measure_latencies(context: Context) -> Latencies:
     """Return the median round-trip time in seconds for each pair of datacenters that can reach each other."""
-    plan = targets.resolve_probes(context, (SPEC,))
-    windows, _ = runs.collect_windows(context, plan, RunLength(COUNT))
+    plan = mesh_runs.resolve_probes(context, (SPEC,))
+    windows, _ = agent_runs.collect_windows(context, plan, RunLength(COUNT))
     medians = {(s.source, s.destination): found.rtt.quantile(0.5) for s, found in merge_summaries(windows).items()}
     return {pair: median for pair, median in medians.items() if median is not None}
 

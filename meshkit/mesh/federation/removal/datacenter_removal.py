@@ -16,7 +16,7 @@ from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.markers import read_marker
-from meshkit.mesh.federation.probe_targets import schedule_pruning
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation import catalog, due
 from meshkit.mesh.federation.runner import STEPS
@@ -116,7 +116,7 @@ def remove_from_federation(  # noqa: PLR0913 - the options of the command, and t
         runner.run(smaller, [step for step in STEPS if step.name != "preflight"])
         for name in plan.names:
             chart.removal.revoke_logins(context, name)
-        schedule_pruning.prune_schedules(smaller, plan.names)
+        mesh_schedules.prune_schedules(smaller, plan.names)
         if not keep_secrets:
             replace_secrets(smaller)
     except MeshkitError:

@@ -25,7 +25,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding, forwarding_state
 from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP, LEASE
 from meshkit.mesh.federation.removal import deleted_data, ownership
-from meshkit.probes.control import schedules
+from meshkit.probes.control import schedule_release
 from meshkit.probes.control.agent_names import PROBES_OBJECTS
 
 TASK = "remove"
@@ -199,7 +199,7 @@ def _remove_datacenter(context: Context, dc: Datacenter) -> None:
         context.wait(TASK, dc.name, lambda: _describe_gitops_workloads(context, dc), hint=GITOPS_HINT)
     if forwarding_state.is_enabled(context, dc) and (commands := forwarding.disable(context, dc)):
         context.observe(Note(f"to remove the zone consul from the cluster's DNS server, run:\n{commands}", dc.name))
-    schedules.revoke_rights(context, dc)
+    schedule_release.revoke_rights(context, dc)
     for release in deleted_data.RELEASES:
         context.observe(Progress(TASK, f"uninstalling Helm release {release}", dc.name))
         helm_releases.uninstall(context, dc, release, hooks=False)

@@ -8,9 +8,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.mesh.federation.probe_targets.latency import measure_latencies, order_datacenters
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.sample import Sample
-from meshkit.probes.series import Series
+from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.sample import Sample, Series
 
 NAMES = ("a", "b", "c")
 

@@ -16,15 +16,15 @@ from meshkit.deploy import helm_releases
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.probe_targets import mesh_schedules, schedule_pruning
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.removal import datacenter_removal
 from meshkit.probes import packed_schedule
-from meshkit.probes.control import schedules
+from meshkit.probes.control import schedule_release
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
-from meshkit.probes.outages.records import Episode
-from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.pod.outages.recorder import Recorder
+from meshkit.probes.outages.outage_records import Episode
+from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.pod.outages.outage_ledger import Recorder
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import SecretReference
 from probes.authority import Authority
@@ -79,8 +79,8 @@ def test_new_ca_reaches_scheduled_requests(three: FakeFederation) -> None:
     context = three.context()
     schedule(context, CLOUDS, NIGHTLY, DATABASE)
     trusted = Authority().root
-    mesh_schedules.update_ca(context, schedules.TASK, context.get_cluster("aks"), trusted)
-    found = schedules.read_schedules(context)["aks"]
+    mesh_schedules.update_ca(context, schedule_release.TASK, context.get_cluster("aks"), trusted)
+    found = schedule_release.read_schedules(context)["aks"]
     assert [probe.target.roots for probe in found.probes if probe.series.probe == "rpc"] == [trusted] * 4
     assert found.wanted == (CLOUDS, NIGHTLY, DATABASE)
 
@@ -90,7 +90,7 @@ def test_removal_drops_probes_and_intentions(three: FakeFederation) -> None:
     schedule(three.context(), CLOUDS, NIGHTLY, DATABASE)
     leave(three, "eks")
     context = without(three, "eks")
-    found = schedules.read_schedules(context)["aks"]
+    found = schedule_release.read_schedules(context)["aks"]
     assert {probe.series.destination for probe in found.probes} == {"gke", "database"}
     assert found.wanted == (CLOUDS, NIGHTLY, DATABASE)
     assert found.outages.webhook
@@ -106,7 +106,7 @@ def test_removal_drops_probes_and_intentions(three: FakeFederation) -> None:
 @pytest.mark.parametrize(("removed", "here", "there"), [("aks", "eks", "gke"), ("eks", "aks", "gke")])
 def test_mesh_layer_gets_new_ports(three: FakeFederation, removed: str, here: str, there: str) -> None:
     schedule(three.context(), replace(CLOUDS, layers=("mesh",)), replace(NIGHTLY, layers=("mesh",)))
-    schedule_pruning.prune_schedules(without(three, removed), [removed])
+    mesh_schedules.prune_schedules(without(three, removed), [removed])
     for name, port in ((here, 9102), (there, 9101)):
         found = values(three, name)
         assert [probe["target"] for probe in found["probes"]] == [{"host": "127.0.0.1", "port": port}]
@@ -134,7 +134,7 @@ def test_result_equals_new_schedule(three: FakeFederation, by: str, *, has_layer
 def test_entry_with_name_of_removed_datacenter_stays(three: FakeFederation) -> None:
     schedule(three.context(), replace(DATABASE, name="eks"))
     before = values(three, "aks")
-    schedule_pruning.prune_schedules(without(three, "eks"), ["eks"])
+    mesh_schedules.prune_schedules(without(three, "eks"), ["eks"])
     assert values(three, "aks") == before
     assert notes(three) == []
 
@@ -143,8 +143,8 @@ def test_schedule_without_probes_keeps_webhook(three: FakeFederation) -> None:
     schedule(three.context(), CLOUDS, NIGHTLY)
     context = three.context()
     context = context.limit_to(context.federation.primary)
-    schedule_pruning.prune_schedules(context, ["eks", "gke"])
-    found = schedules.read_schedules(context)["aks"]
+    mesh_schedules.prune_schedules(context, ["eks", "gke"])
+    found = schedule_release.read_schedules(context)["aks"]
     assert found.wanted == ()
     assert values(three, "aks")["probes"] == values(three, "aks")["jobs"] == []
     assert found.outages.webhook
@@ -155,13 +155,13 @@ def test_schedule_without_probes_keeps_webhook(three: FakeFederation) -> None:
 def test_interrupted_update_can_be_repeated(three: FakeFederation, place: int) -> None:
     schedule(three.context(), CLOUDS, NIGHTLY)
     with pytest.raises(Killed):
-        schedule_pruning.prune_schedules(without(three, "eks", Killer(place)), ["eks"])
+        mesh_schedules.prune_schedules(without(three, "eks", Killer(place)), ["eks"])
     context = without(three, "eks")
-    schedule_pruning.prune_schedules(context, ["eks"])
-    found = schedules.read_schedules(context)
+    mesh_schedules.prune_schedules(context, ["eks"])
+    found = schedule_release.read_schedules(context)
     assert {probe.series.destination for each in found.values() for probe in each.probes} == {"aks", "gke"}
     release = three.wan.helms["aks"].release(SCHEDULE_RELEASE, "consul")
-    schedule_pruning.prune_schedules(context, ["eks"])
+    mesh_schedules.prune_schedules(context, ["eks"])
     assert three.wan.helms["aks"].release(SCHEDULE_RELEASE, "consul") == release
 
 
@@ -181,16 +181,16 @@ def test_failure_does_not_prevent_new_secrets(three: FakeFederation, monkeypatch
     assert new
     assert old.gossip != new.gossip
     assert {probe["series"]["destination"] for probe in values(three, "gke")["probes"]} == {"aks"}
-    assert f"can't drop the scheduled probes to eks: no space left. {schedule_pruning.HINT}" in notes(three)
+    assert f"can't drop the scheduled probes to eks: no space left. {mesh_schedules.PRUNING_HINT}" in notes(three)
 
 
 def test_agent_closes_outage_to_removed_datacenter(three: FakeFederation) -> None:
     schedule(three.context(), CLOUDS)
     context = without(three, "eks")
-    series = schedules.read_schedules(context)["aks"].probes[0].series
+    series = schedule_release.read_schedules(context)["aks"].probes[0].series
     assert series.destination == "eks"
     episode = Episode(series, "down", began=1.0, last=2.0, noticed=2.0, precision_s=1.0)
-    schedule_pruning.prune_schedules(context, ["eks"])
-    probes = schedules.read_schedules(context)["aks"].probes
+    mesh_schedules.prune_schedules(context, ["eks"])
+    probes = schedule_release.read_schedules(context)["aks"].probes
     Recorder([episode], {}, lambda: 3.0).set_schedule({probe.series: [probe] for probe in probes}, ())
     assert episode.is_closed

@@ -10,16 +10,16 @@ import pytest
 from fakes.consul import TRUST_DOMAIN
 from fakes.federation import FakeFederation
 from meshkit.base.errors import UsageError
-from meshkit.mesh.federation.probe_targets import mesh_discovery, targets
-from meshkit.mesh.federation.probe_targets.targets import MeshPlan
-from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
+from meshkit.mesh.federation.probe_targets import mesh_discovery, mesh_runs
+from meshkit.mesh.federation.probe_targets.mesh_runs import MeshPlan
+from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 
 
 def resolve(mesh: FakeFederation, *wanted: ProbeSpec) -> MeshPlan:
-    return targets.resolve_probes(mesh.context(), wanted)
+    return mesh_runs.resolve_probes(mesh.context(), wanted)
 
 
 def targets_of(plan: MeshPlan, source: str) -> dict[str, Any]:
@@ -137,7 +137,7 @@ def test_recent_mesh_view_is_reused(mesh: FakeFederation) -> None:
     seen = mesh_discovery.discover_mesh(context)
     for cluster in mesh.clusters.values():
         cluster.faults.unreachable = True
-    plan = targets.resolve_probes(context, (ProbeSpec("clouds"),), seen)
+    plan = mesh_runs.resolve_probes(context, (ProbeSpec("clouds"),), seen)
     assert (len(plan.probes["aks"]), plan.notes) == (4, ())
 
 

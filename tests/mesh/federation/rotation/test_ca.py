@@ -19,7 +19,7 @@ from meshkit.mesh.federation.rotation import catalog, certificates
 from meshkit.mesh.federation.rotation.ca import STEPS, STEPS_WITH_RESTARTS
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.pki import certs
-from meshkit.probes.control import schedules
+from meshkit.probes.control import schedule_release
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 
@@ -65,11 +65,11 @@ def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
     mesh_schedules.deploy_schedule(
         mesh.context(), ScheduleSpec((ProbeSpec("often", every_s=10.0), ProbeSpec("rarely", every_s=3600.0)))
     )
-    before = schedules.read_schedules(mesh.context())
+    before = schedule_release.read_schedules(mesh.context())
 
     runner.run(mesh.context(), STEPS)
 
-    after = schedules.read_schedules(mesh.context())
+    after = schedule_release.read_schedules(mesh.context())
     for name in mesh.clusters:
         requests = [probe.target for probe in after[name].probes if isinstance(probe.target, HttpTarget)]
         assert [target.roots for target in requests] == [read_ca(mesh)] * 2
@@ -79,7 +79,7 @@ def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
 def test_schedule_that_cannot_be_changed_does_not_stop_rotation(mesh: FakeFederation) -> None:
     old = read_ca(mesh)
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((ProbeSpec("often", every_s=10.0),)))
-    mesh.wan.helms["eks"].leave(schedules.SCHEDULE_RELEASE, "consul", "pending-upgrade", foreign=True)
+    mesh.wan.helms["eks"].leave(schedule_release.SCHEDULE_RELEASE, "consul", "pending-upgrade", foreign=True)
 
     runner.run(mesh.context(), STEPS)
 

@@ -15,16 +15,16 @@ from meshkit.diagnosis.trace.mesh.evidence import Measurement, PathEnd
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, service_sni
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.probe_targets import mesh_runs
-from meshkit.probes.control import runs
-from meshkit.probes.control.runs import ProbePlan, RunLength
-from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.control import agent_runs
+from meshkit.probes.control.agent_runs import ProbePlan, RunLength
+from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.dns import DnsTarget
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe, ProbeTarget
 from meshkit.probes.reasons import OK
-from meshkit.probes.series import Series
+from meshkit.probes.sample import Series
 
 Address = tuple[str, int]
 CONNECTS = 8
@@ -215,7 +215,7 @@ def _run(
     unreachable = {side.datacenter: UNREACHABLE for side in sides if not side.reachable}
     plan = ProbePlan({dc: tuple(found) for dc, found in probes.items() if dc not in unreachable}, identities=identities)
     length = RunLength(count=1, window_s=WINDOW_S, grace_s=GRACE_S)
-    _, missing = runs.collect_windows(
+    _, missing = agent_runs.collect_windows(
         context, plan, length, on_windows=progress.windows.extend, get_identity=partial(mesh_runs.get_identity, context)
     )
     for dc, why in {**missing, **unreachable}.items():
