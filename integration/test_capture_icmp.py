@@ -15,12 +15,11 @@ import pytest
 from probes.routers import ROUTER, TARGET, Row, row
 
 from linux_only import require_root
-from meshkit.diagnosis.capture.live.container import PROGRAM
-from meshkit.diagnosis.capture.packet import Packet
-from meshkit.diagnosis.capture.pcap_reader import read_file
-from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
-from meshkit.diagnosis.capture.pod import wire
-from meshkit.diagnosis.capture.session import CaptureSession
+from meshkit.diagnosis.capture.capture_container import PROGRAM
+from meshkit.diagnosis.capture.capture_session import CaptureSession, read_file
+from meshkit.diagnosis.capture.pcap_files import CaptureWriter
+from meshkit.diagnosis.capture.pod import captured_packets
+from meshkit.diagnosis.capture.pod.captured_packets import Packet
 from meshkit.lab.waiting import wait_until
 from meshkit.report import capture_output
 
@@ -81,7 +80,7 @@ def start(namespace: str, *argv: str | Path) -> Iterator[Any]:
 
 
 def read_records(program: Any) -> Iterator[Packet | dict[str, Any]]:
-    reader = wire.RecordReader()
+    reader = captured_packets.RecordReader()
     while chunk := program.stdout.read(1 << 16):
         yield from reader.feed(chunk)
     pytest.fail(f"the pod's program has ended: {program.stderr.read()}")

@@ -11,7 +11,7 @@ import pytest
 
 from diagnosis.capture import files
 from linux_only import require_programs
-from meshkit.diagnosis.capture.pcap_reader import read_file
+from meshkit.diagnosis.capture.capture_session import read_file
 
 FIELDS = (
     *("frame.time_epoch", "tcp.srcport", "tcp.len", "tcp.options.mss_val", "tcp.analysis.retransmission"),

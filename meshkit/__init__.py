@@ -46,15 +46,15 @@ _MODULES = {
     "deploy.outcomes": "HistoryEntry ReleaseStatus Rollout",
     "base.errors": "MeshkitError UnreachableError UsageError",
     "base.events": "Event",
-    "services.expose.flows": "TrafficReport",
-    "services.expose.requests.listing": "RequestReport",
+    "services.expose.traffic_meter": "TrafficReport",
+    "services.expose.requests.request_listing": "RequestReport",
     "base.model.federation_state": "Candidate FederationState",
     "probes.bandwidth.bandwidth_report": "BandwidthReport",
     "probes.blackbox.blackbox_import": "ProbeImport",
     "probes.nodes.node_report": "NodeReport",
     "probes.outages.outage_records": "Outage",
     "probes.probe_report": "ProbeReport",
-    "diagnosis.connectivity.results": "ConnectivityReport",
+    "diagnosis.connectivity.connectivity_results": "ConnectivityReport",
     "diagnosis.trace.engine.result": "Diagnosis",
 }
 
@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from meshkit.base.events import Event
     from meshkit.base.model.federation_state import Candidate, FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
-    from meshkit.diagnosis.connectivity.results import ConnectivityReport
+    from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
@@ -75,8 +75,8 @@ if TYPE_CHECKING:
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.outages.outage_records import Outage
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.services.expose.flows import TrafficReport
-    from meshkit.services.expose.requests.listing import RequestReport
+    from meshkit.services.expose.requests.request_listing import RequestReport
+    from meshkit.services.expose.traffic_meter import TrafficReport
 else:
 
     def __getattr__(name: str) -> object:

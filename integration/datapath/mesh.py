@@ -30,7 +30,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.services.expose import proxy_config
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.envoy_lines import LOG, LOG_OPTIONS
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension

@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPException
 from datapath.mesh import wait_for
 from datapath.sockets import WAIT_S, Server, reset
 
-from meshkit.services.expose.requests import join, pages
+from meshkit.services.expose.requests import record_reader
 
 CLIENT = "127.0.0.2"
 """The proxies have the address 127.0.0.1, and don't record their own connections."""
@@ -30,7 +30,7 @@ RESPONSES = {
 def read_record(mesh, name):
     def read(side):
         return [
-            pages.parse(
+            record_reader.parse_page(
                 pod.read(f"/requests?side={side}&keys={mesh.get_key(name)}"),
                 datacenter=place.datacenter,
                 pod=f"proxy-{place.datacenter}",
@@ -39,7 +39,7 @@ def read_record(mesh, name):
             for place, pod in mesh.pods.items()
         ]
 
-    return join.join(read("calling"), read("serving"))
+    return record_reader.join(read("calling"), read("serving"))
 
 
 def wait_for_requests(mesh, name, number):

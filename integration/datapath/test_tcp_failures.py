@@ -13,7 +13,7 @@ from datapath.sockets import Server, assert_open, describe, receive, reset
 from ports import reserve_port
 
 from meshkit.base.model.exposure import Place
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
 from meshkit.services.expose.pod.proxy_names import CLOSED
 

@@ -16,8 +16,8 @@ from meshkit.base.kubernetes import MANAGED_SELECTOR
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.clusters.backends.kube_paths import build_path
-from meshkit.services.exports.pod.inventory import WATCHES
-from meshkit.services.exports.pod.reconciler import Reconciler
+from meshkit.services.exports.pod.export_reconciler import Reconciler
+from meshkit.services.exports.pod.watched_objects import WATCHES
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

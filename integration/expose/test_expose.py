@@ -11,7 +11,7 @@ from pasting.shell import paste
 
 from hint_commands import find_commands
 from meshkit.base.model.exposure import Place
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 
 pytestmark = pytest.mark.lab
 STATUS = "curl -s -m 20 -o /dev/null -w '%{http_code}'"

@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation import connections
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.services.expose import registration
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose import proxy_installation
+from meshkit.services.expose.planning.site_configs import get_identity
 
 pytestmark = pytest.mark.lab
 
@@ -94,7 +94,7 @@ def test_gateway_gets_route_to_each_new_namespace(federated, monkeypatch):
         assert not has_route(places[0])
         try:
             for place in places:
-                registration.register(context.consul(datacenter), place, "127.0.0.1")
+                proxy_installation._register(context.consul(datacenter), place, "127.0.0.1")
             wait_for(has_all_routes, "all routes")
         finally:
             for place in places:

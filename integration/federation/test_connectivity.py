@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from meshkit.diagnosis.connectivity.scratch import NAMESPACE
+from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE
 
 pytestmark = pytest.mark.lab
 

@@ -16,7 +16,7 @@ import pytest
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.programs import zip_archives
-from meshkit.diagnosis.capture.live import container
+from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
@@ -29,7 +29,7 @@ ROOT = Path(__file__).parents[2]
 PROGRAMS = (
     AGENT,
     proxy_objects.PROGRAM,
-    container.PROGRAM,
+    capture_container.PROGRAM,
     connections.PROGRAM,
     requests.PROGRAM,
     agent.PROGRAM,

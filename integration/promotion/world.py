@@ -17,7 +17,7 @@ from unattended.world import PORTS
 from meshkit.base.errors import DeadlineError
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 
 HTTP, TCP = (each["port"] for each in PORTS)
 EXPORTED = "exported"

@@ -23,10 +23,10 @@ from fakes.exports import CONFIG, FakeApi
 from meshkit.base.model.exposure import SHARED_NAMESPACE, ExposedPort, Place, ProxySettings, Source
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.services.exports.pod.inventory import WATCHES
-from meshkit.services.exports.pod.reconciler import Reconciler
-from meshkit.services.expose import exposures, proxy_config, proxy_ports
-from meshkit.services.expose.planning import configs, objects
+from meshkit.services.exports.pod.export_reconciler import Reconciler
+from meshkit.services.exports.pod.watched_objects import WATCHES
+from meshkit.services.expose import desired_exposures, proxy_config, proxy_ports
+from meshkit.services.expose.planning import exposure_objects, site_configs
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
 
 CLUSTERS = ("aks", "eks")
@@ -57,7 +57,7 @@ class LoopbackDriver:
         clock = itertools.count()
         self._clusters = {name: Cluster(name, clock) for name in CLUSTERS}
         self._proxies = proxies
-        self._links = {configs.get_identity(place): proxy.link.port for place, proxy in proxies.items()}
+        self._links = {site_configs.get_identity(place): proxy.link.port for place, proxy in proxies.items()}
         self._datacenters = {name: Datacenter(name, name, platform=name) for name in CLUSTERS}
         sizes = (ProxySettings(each.datacenter, each.namespace, memory_limit_bytes=MEMORY_BYTES) for each in proxies)
         self._federation = Federation("test", tuple(self._datacenters.values()), proxies=tuple(sizes))
@@ -107,7 +107,7 @@ class LoopbackDriver:
 
     def _change_exposure(self, team, name):
         known = self._federation.exposures
-        old = exposures.find_or_create(self._federation, team.name, get_exposed_name(name), name)
+        old = desired_exposures.find_or_create(self._federation, team.name, get_exposed_name(name), name)
         changed = [each for each in known if each.name != old.name]
         if wanted := team.exposures.get(name):
             ports = [ExposedPort(port.name, port.number, port.protocol) for port in wanted.ports]
@@ -144,7 +144,7 @@ class LoopbackDriver:
             site = proxy_config.describe_site(self._federation, self._datacenters[cluster.name], place)
             exposed = self._federation.exposures if cluster.find(Ref("Namespace", place.namespace)) else ()
             _write_exposures(cluster, site, exposed)
-            config = configs.create_config(site, exposed)
+            config = site_configs.create_config(site, exposed)
             slices = cluster.list_local_slices(place.namespace)
         self._proxies[place].configure(config, slices, self._links)
 
@@ -159,7 +159,7 @@ class LoopbackDriver:
     def _route(self, cluster, caller, service, port):
         ref = manifests.get_ref(service)
         targets = {each["port"]: each["targetPort"] for each in service["spec"]["ports"]}
-        if not objects.is_own(service):
+        if not exposure_objects.is_own(service):
             pods = cluster.pods[ref.namespace, ref.name].values()
             return [(pod.local.address, targets.get(port, port)) for pod in pods]
         listener = self._proxies[Place(cluster.name, ref.namespace)].listeners.get(targets.get(port))
@@ -170,9 +170,9 @@ class LoopbackDriver:
 
 def _write_exposures(cluster, site, exposed):
     """Write the policy and the Services of a namespace's own proxies, as ``meshkit expose`` does."""
-    cluster.apply(objects.create_policy(site, exposed))
+    cluster.apply(exposure_objects.create_policy(site, exposed))
     called = [each for each in exposed if site.place in each.callers]
-    services = [cluster.apply(objects.create_import(each, site.namespace)) for each in called]
+    services = [cluster.apply(exposure_objects.create_import(each, site.namespace)) for each in called]
     for each in cluster.list("Service", site.namespace, PROXY_LABEL):
         if each not in services:
             cluster.delete(manifests.get_ref(each))

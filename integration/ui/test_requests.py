@@ -6,8 +6,8 @@ from ui.test_page import disable_cache, serving  # noqa: F401 - an autouse fixtu
 from fakes.recorded_requests import ODD_PATH, create_failing_pod, create_request
 from meshkit.base.errors import UnreachableError
 from meshkit.base.model.exposure import ExposedPort, Exposure, Source
-from meshkit.services.expose.requests.listing import create_report
-from meshkit.services.expose.requests.model import Record
+from meshkit.services.expose.requests.recorded_requests import Record
+from meshkit.services.expose.requests.request_listing import create_report
 from ui.traffic_worlds import create_flow, set_ports
 from ui.worlds import Clock, FakeWatcher, create_world
 

@@ -16,7 +16,7 @@ from federation.mesh import wait_for
 
 import meshkit
 from meshkit.base.model.exposure import Place
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import cached_values
 from meshkit.services.expose.pod.proxy_names import CACHE, PROXY, RULES, SELECTOR
 

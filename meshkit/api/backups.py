@@ -30,8 +30,8 @@ from meshkit.mesh.federation.restore import restore_steps
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.state_directory import AUTHORITY, IDENTITY, FederationIdentity, State
 from meshkit.mesh.pki.authority import examine_key
-from meshkit.services.exports import preflight
-from meshkit.services.expose import namespaces, recovered_namespaces
+from meshkit.services.exports import export_installation
+from meshkit.services.expose import proxy_installation, proxy_namespaces
 
 
 def save(context: Context, file: Path, passphrase: bytes) -> Result:
@@ -97,15 +97,17 @@ def restore(  # noqa: PLR0913 - the options of the command
     _confirm(caller, federation, datacenter, backup, is_new=bool(context))
     with (
         caller.connect(federation, state, all_of_them=True) as opened,
-        lock.held(preflight.prepare(defaults.resolve_defaults(opened)), "recover" if context else "restore") as locked,
+        lock.held(
+            export_installation.prepare(defaults.resolve_defaults(opened)), "recover" if context else "restore"
+        ) as locked,
     ):
         restore_steps.use_certificates(locked, backup)
         steps = [*restore_steps.create_steps(locked.federation, name, backup, is_new=bool(context))]
         if context and federation.exposures:
-            steps.append(recovered_namespaces.STEP)
+            steps.append(proxy_installation.RECOVER_NAMESPACES)
         results = runner.run(locked, exposing.add_step(locked, steps))
         results += rotations.replace_restored_root(locked)
-    namespaces.raise_skipped(locked)
+    proxy_namespaces.raise_skipped(locked)
     return Result(federation, results, datacenters=(name,))
 
 
@@ -145,7 +147,7 @@ def _confirm(caller: Caller, federation: Federation, datacenter: Datacenter, bac
 
 def _plan(opened: Context, datacenter: Datacenter, backup: Backup, *, is_new: bool) -> tuple[StepResult, ...]:
     """Check the clusters, and return the plan up to the restore. The later steps depend on the restored data."""
-    context = preflight.prepare(defaults.resolve_defaults(opened))
+    context = export_installation.prepare(defaults.resolve_defaults(opened))
     restore_steps.use_certificates(context, backup)
     steps = restore_steps.create_steps(context.federation, datacenter.name, backup)
     end = [step.name for step in steps].index(restore_steps.TASK)

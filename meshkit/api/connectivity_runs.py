@@ -31,10 +31,10 @@ from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.process import invocation
 from meshkit.clusters.lease import Lease
-from meshkit.diagnosis.connectivity.results import ConnectivityReport, Outcome
-from meshkit.diagnosis.connectivity.scratch import NAMESPACE
-from meshkit.diagnosis.support.gather import create_redactor
-from meshkit.diagnosis.support.redaction import Redactor
+from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport, Outcome
+from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE
+from meshkit.diagnosis.support.bundle_collection import create_redactor
+from meshkit.diagnosis.support.bundle_content import Redactor
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.desired.lookup import FederationChoice

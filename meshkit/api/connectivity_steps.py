@@ -21,11 +21,11 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import ExposeRequest, Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import Verdict
-from meshkit.diagnosis.connectivity import scratch, workload
-from meshkit.diagnosis.connectivity.pod import program
-from meshkit.diagnosis.connectivity.pod.program import DOWNLOAD_MIB
-from meshkit.diagnosis.connectivity.results import Outcome
-from meshkit.diagnosis.connectivity.scratch import NAMESPACE
+from meshkit.diagnosis.connectivity import scratch_namespace
+from meshkit.diagnosis.connectivity.connectivity_results import Outcome
+from meshkit.diagnosis.connectivity.pod import download_program
+from meshkit.diagnosis.connectivity.pod.download_program import DOWNLOAD_MIB
+from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.exposed.collect import ports
 from meshkit.mesh.consul.config_entries import Intention
@@ -37,15 +37,15 @@ from meshkit.report import trace_output
 from meshkit.report.formatting import count, format_duration
 from meshkit.report.probes import probe_formats
 from meshkit.services.expose import (
-    exposures,
+    desired_exposures,
+    exposure_verification,
     isolation_outcomes,
-    namespaces,
-    proxies,
+    proxy_installation,
+    proxy_namespaces,
     proxy_status,
     proxy_updates,
-    verification,
 )
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import DENIED
 from meshkit.services.expose.proxy_config import find_places
 
@@ -53,19 +53,21 @@ from meshkit.services.expose.proxy_config import find_places
 def list_exposures(context: Context) -> list[Exposure]:
     """Return the exposures that a test has created."""
     return [
-        each for each in context.federation.exposures if (each.namespace, each.service) == (NAMESPACE, workload.NAME)
+        each
+        for each in context.federation.exposures
+        if (each.namespace, each.service) == (NAMESPACE, scratch_namespace.NAME)
     ]
 
 
 def plan(context: Context, chosen: Sequence[Datacenter]) -> Iterator[Change]:
     """Yield what a test does. Raise MeshkitError if it would change a namespace of the user."""
-    for name, found in context.each(partial(scratch.find, context)).items():
+    for name, found in context.each(partial(scratch_namespace.find, context)).items():
         if found:
             yield Change("delete", f"namespace {NAMESPACE}", name, "left by an earlier test")
     _require_current_proxies(context)
     for dc in chosen:
         yield Change("create", f"namespace {NAMESPACE} with a test pod, its exposure and proxies", dc.name)
-        for name in scratch.list_pull_secrets(context.federation, dc):
+        for name in scratch_namespace.list_pull_secrets(context.federation, dc):
             yield Change("create", f"a copy of secret/{name} in that namespace", dc.name, "to pull images")
     directions = len(chosen) * (len(chosen) - 1)
     yield Change("verify", f"{directions} directions", why=f"sends {directions * DOWNLOAD_MIB:,} MiB between clusters")
@@ -78,9 +80,9 @@ def _require_current_proxies(context: Context) -> None:
     def is_outdated(place: Place) -> bool:
         return any(proxy_updates.compare(context, context.get_cluster(place.datacenter), place))
 
-    present = namespaces.list_present(context, find_places(context.federation.all_exposures))
-    found, _ = namespaces.try_each(context, is_outdated, present)  # a change skips the namespaces with errors too
-    pending = [*filter(found.get, present), *proxies.list_unused(context)]
+    present = proxy_namespaces.list_present(context, find_places(context.federation.all_exposures))
+    found, _ = proxy_namespaces.try_each(context, is_outdated, present)  # a change skips the namespaces with errors too
+    pending = [*filter(found.get, present), *proxy_installation.list_unused(context)]
     if others := [str(place) for place in pending if place.namespace != NAMESPACE]:
         text = f"the proxies in {', '.join(others)} are not up to date, and the test must not change them"
         raise MeshkitError(text, hint="update them first: meshkit federate")
@@ -89,8 +91,8 @@ def _require_current_proxies(context: Context) -> None:
 def start_pods(chosen: Sequence[Datacenter], context: Context) -> Outcome:
     """Remove what a killed test has left, and start a pod in a new namespace of each datacenter."""
     remove(context)
-    context.each(partial(scratch.create, context), chosen)
-    context.each(partial(workload.start, context), chosen)
+    context.each(partial(scratch_namespace.create, context), chosen)
+    context.each(partial(scratch_namespace.start, context), chosen)
     return Outcome("pass", f"{count(len(chosen), 'test pod')} are ready")
 
 
@@ -98,11 +100,11 @@ def expose(chosen: Sequence[Datacenter], context: Context) -> Outcome:
     """Expose each datacenter's pod to all others. Each has its own name, so that no failover can hide a fault."""
     for number, dc in enumerate(chosen, 1):
         request = ExposeRequest(
-            services=[f"{dc.name}/{NAMESPACE}/{workload.NAME}"],
+            services=[f"{dc.name}/{NAMESPACE}/{scratch_namespace.NAME}"],
             to=[other.name for other in chosen if other != dc],
-            name=f"{workload.NAME}-{number}",
+            name=f"{scratch_namespace.NAME}-{number}",
         )
-        context, _ = exposures.add(context, request, lambda _: ())
+        context, _ = desired_exposures.add(context, request, lambda _: ())
     exposing.apply(context, list_exposures(context), dry_run=False)
     return Outcome("pass", f"the proxies of {count(len(chosen), 'exposure')} are ready")
 
@@ -112,18 +114,18 @@ def remove(context: Context) -> Outcome:
     try:
         _delete_exposures(context)
     except MeshkitError:
-        context.try_each(partial(scratch.delete, context))
+        context.try_each(partial(scratch_namespace.delete, context))
         raise
-    context.each(partial(scratch.delete, context))
+    context.each(partial(scratch_namespace.delete, context))
     return Outcome("pass", f"deleted the exposures and namespace {NAMESPACE}")
 
 
 def _delete_exposures(context: Context) -> None:
     own = list_exposures(context)
-    if own or any(place.namespace == NAMESPACE for place in proxies.list_unused(context)):
+    if own or any(place.namespace == NAMESPACE for place in proxy_installation.list_unused(context)):
         others = [each for each in context.federation.exposures if each not in own]
-        exposing.apply(exposures.with_exposures(context, others), own, dry_run=False)
-        namespaces.raise_all([error for place, error in context.skipped.items() if place.namespace == NAMESPACE])
+        exposing.apply(desired_exposures.with_exposures(context, others), own, dry_run=False)
+        proxy_namespaces.raise_all([error for place, error in context.skipped.items() if place.namespace == NAMESPACE])
 
 
 PROBES = 10
@@ -151,13 +153,13 @@ class Direction:
         """Return the destination as an argument of ``trace`` and ``probe run``."""
         return f"{self.server}/{self.exposure.hostname}"
 
-    def fetch(self, path: str) -> program.Response:
+    def fetch(self, path: str) -> download_program.Response:
         """Send a request from the caller's pod."""
-        return workload.fetch(self.context, self.caller.datacenter, self.exposure.hostname, path)
+        return scratch_namespace.fetch(self.context, self.caller.datacenter, self.exposure.hostname, path)
 
 
 def _verify_exposure(direction: Direction) -> Outcome:
-    answers = verification.verify(direction.context, [direction.exposure])
+    answers = exposure_verification.verify(direction.context, [direction.exposure])
     if not answers:
         return Outcome("skip", "no request was sent, because a scratch namespace is gone")
     text = f"HTTP {answers[0].status} after {format_duration(answers[0].seconds)}"
@@ -172,7 +174,7 @@ def _probe(direction: Direction) -> Outcome:
     if spec is None:
         return Outcome("skip", "found no exposure to probe")
     probe = spec.create_probe(spec.get_series(source), spec.create_target())
-    plan = ProbePlan({source: (probe,)}, pods={source: workload.find_pod(context, source)})
+    plan = ProbePlan({source: (probe,)}, pods={source: scratch_namespace.find_pod(context, source)})
     there = context.limit_to(replace(context.get_cluster(source), namespace=NAMESPACE))
     prepared = PreparedRun(there, plan, missing={}, federation=context.federation.name)
     report = probe_runs.run_with_progress(context.observe, plan, pace, prepared.run)
@@ -188,20 +190,22 @@ def _probe(direction: Direction) -> Outcome:
 
 
 def _download(direction: Direction) -> Outcome:
-    response = direction.fetch(program.DOWNLOAD_PATH)
+    response = direction.fetch(download_program.DOWNLOAD_PATH)
     expected = hashlib.sha256()
-    for block in program.generate_download(direction.server.datacenter):
+    for block in download_program.generate_download(direction.server.datacenter):
         expected.update(block)
     evidence = {**response, "expected_sha256": expected.hexdigest()}
     if response["status"] != HTTPStatus.OK:
         text = f"the request failed: {_describe(response)}"
-    elif response["error"] or response["size"] != program.DOWNLOAD_BYTES:
+    elif response["error"] or response["size"] != download_program.DOWNLOAD_BYTES:
         reason = response["error"] or "the response ended"
-        text = f"received {response['size']:,} of {program.DOWNLOAD_BYTES:,} bytes: {reason}"
+        text = f"received {response['size']:,} of {download_program.DOWNLOAD_BYTES:,} bytes: {reason}"
     elif response["sha256"] != expected.hexdigest():
         text = "the received bytes differ from those that the server sent"
     else:
-        return Outcome("pass", f"received {program.DOWNLOAD_MIB} MiB with the right SHA-256", evidence=evidence)
+        return Outcome(
+            "pass", f"received {download_program.DOWNLOAD_MIB} MiB with the right SHA-256", evidence=evidence
+        )
     return Outcome("fail", text, evidence=evidence)
 
 
@@ -243,11 +247,11 @@ def _deny(direction: Direction) -> Outcome:
         after = direction.fetch("/")
         return "" if after["status"] >= HTTPStatus.BAD_REQUEST else f"the caller is not refused yet: {_describe(after)}"
 
-    context.wait("denial", "", pending, timeout_s=min(verification.TIMEOUT_S, context.timeout_s))
+    context.wait("denial", "", pending, timeout_s=min(exposure_verification.TIMEOUT_S, context.timeout_s))
     return Outcome("pass", "the mesh refuses a caller that an intention denies")
 
 
-def _describe(response: program.Response) -> str:
+def _describe(response: download_program.Response) -> str:
     return response["error"] or f"HTTP {response['status']}"
 
 

@@ -37,7 +37,7 @@ from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.unfinished import MESH_CA, ORDER
 from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan, route
 from meshkit.report import upgrade_output
-from meshkit.services.expose import namespaces
+from meshkit.services.expose import proxy_namespaces
 
 ROTATIONS = "rotations"
 """The name of the result's step that lists the replaced secrets."""
@@ -166,7 +166,7 @@ def replace_leaked_secrets(context: Context, names: Collection[str]) -> None:
         rotations.replace_due(watched, ordered)
     if problem := catalog.find_problem(context, ordered):
         raise problem
-    namespaces.raise_skipped(context)
+    proxy_namespaces.raise_skipped(context)
 
 
 def add_leak_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:

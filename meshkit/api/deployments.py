@@ -195,7 +195,7 @@ def _read_settings(request: DeployRequest) -> list[value_settings.Setting]:
 
 
 def _read_federation_id(access: Access) -> str:
-    from meshkit.services.expose.permissions import explain_denial
+    from meshkit.services.expose.exposer_permissions import explain_denial
 
     with explain_denial():
         identity = access.open_mesh().context.state.identity()
@@ -208,7 +208,7 @@ def _add_traffic(access: Access, plan: Plan, deployer: Deployer) -> Waves:
         plan = replace(plan, extent=replace(plan.extent, federation=""))
         traffic = TrafficControl()
     else:
-        from meshkit.services.expose.permissions import explain_denial
+        from meshkit.services.expose.exposer_permissions import explain_denial
         from meshkit.services.rollouts.gated_traffic import GatedTraffic
 
         with explain_denial():

@@ -26,22 +26,18 @@ from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.exports import installation, reader, removal
-from meshkit.services.exports import verification as export_verification
+from meshkit.services.exports import export_installation, export_reader, export_removal
 from meshkit.services.expose import (
-    admission,
-    exposures,
+    desired_exposures,
+    exposure_verification,
     gateway_sizing,
-    headless,
-    isolation,
-    namespaces,
-    options,
-    proxies,
-    verification,
+    proxy_admission,
+    proxy_installation,
+    proxy_namespaces,
+    served_services,
 )
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.observer import installation as observer_installation
-from meshkit.services.observer import removal as observer_removal
+from meshkit.services.observer import observer_installation
 
 
 def add_requests(caller: Caller, context: Context, requests: Sequence[ExposeRequest]) -> tuple[Context, list[Exposure]]:
@@ -50,22 +46,24 @@ def add_requests(caller: Caller, context: Context, requests: Sequence[ExposeRequ
     added = {}
     for number, request in enumerate(requests, 1):
         try:
-            context, new = exposures.add(context, request, partial(find_tagged, caller, context), keeps_absent=True)
+            context, new = desired_exposures.add(
+                context, request, partial(find_tagged, caller, context), keeps_absent=True
+            )
         except UsageError as error:
             error.add_note(f"this is about entry {number} of expose in mesh.yaml, whose keys correspond to the options")
             if not (place := _find_changed_namespace(context, request, error)):
                 raise
-            namespaces.report(context, {place: error})
+            proxy_namespaces.report(context, {place: error})
             continue
         added[new.name] = new
-    context = exposures.with_exposures(context, headless.refresh_all(context))
+    context = desired_exposures.with_exposures(context, served_services.refresh_all_members(context))
     known = {each.name: each for each in before.exposures}
     for each in context.federation.exposures:
-        for text in headless.describe_changes(known.get(each.name), each):
+        for text in served_services.describe_member_changes(known.get(each.name), each):
             context.observe(Note(text))
     context = add_proxy_entries(context, before.proxy_entries)
-    admission.check(context, find_changed_proxies(before, context.federation))
-    for text in (text for each in added.values() for text in options.find_ineffective(each)):
+    proxy_admission.check(context, find_changed_proxies(before, context.federation))
+    for text in (text for each in added.values() for text in desired_exposures.find_ineffective(each)):
         context.observe(Note(text))
     return context, [each for each in context.federation.exposures if each.name in added]
 
@@ -78,7 +76,7 @@ def _find_changed_namespace(context: Context, request: ExposeRequest, error: Usa
             continue
         unchanged = ExposeRequest(services, to=[*map(str, old.callers)], name=old.hostname)
         try:
-            exposures.add(replace(context, observe=ignore), unchanged, lambda _: (), keeps_absent=True)
+            desired_exposures.add(replace(context, observe=ignore), unchanged, lambda _: (), keeps_absent=True)
         except UsageError as repeated:
             if repeated.message == error.message:
                 return next((place for place in find_places([old]) if str(place) == error.scope), old.servers[0])
@@ -92,32 +90,32 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
     def find(selectors: Sequence[str]) -> list[str]:
         return search(tuple(selectors))
 
-    context, new = exposures.add(opened, request, find)
-    named = exposures.find_named_places(context, request, find)
-    for place in sorted(named if namespaces.list_present(context, new.callers) else {*named, *new.callers}):
-        exposures.check_namespace(context, place)
+    context, new = desired_exposures.add(opened, request, find)
+    named = desired_exposures.find_named_places(context, request, find)
+    for place in sorted(named if proxy_namespaces.list_present(context, new.callers) else {*named, *new.callers}):
+        desired_exposures.check_namespace(context, place)
     context = change_proxy_settings(context, named, request.proxy_settings)
     parts = (
         f"{new}: {', '.join(f'{port.port}/{port.protocol}' for port in new.ports)}",
         *(f"host in {each.datacenter}: {each.host}" for each in new.sources if each.host),
-        *options.describe(new),
+        *desired_exposures.describe_options(new),
     )
     caller.say("; ".join(parts))
-    old = exposures.find_or_create(opened.federation, new.namespace, new.hostname, "")
+    old = desired_exposures.find_or_create(opened.federation, new.namespace, new.hostname, "")
     if old.sources:
-        for text in headless.describe_changes(old, new):
+        for text in served_services.describe_member_changes(old, new):
             caller.say(text)
-    for text in options.find_ineffective(new):
+    for text in desired_exposures.find_ineffective(new):
         context.observe(Note(text))
-    required = proxies.find_required(context, [new], named)
-    admission.check(context, required)
+    required = proxy_installation.find_required(context, [new], named)
+    proxy_admission.check(context, required)
     if not dry_run:
         gateway_sizing.warn_if_outdated(context)
         _confirm_losses(caller, old, new)
     if not dry_run and any("=" in text for text in request.to):
         caller.confirm(f"expose {new}?")
     result = _store(context, required, dry_run=dry_run)
-    return result if dry_run else replace(result, answers=verification.verify(context, [new]))
+    return result if dry_run else replace(result, answers=exposure_verification.verify(context, [new]))
 
 
 def _confirm_losses(caller: Caller, old: Exposure, new: Exposure) -> None:
@@ -131,10 +129,10 @@ def _confirm_losses(caller: Caller, old: Exposure, new: Exposure) -> None:
 
 def verify(context: Context, name: str) -> Result:
     """Send a request from each calling namespace of an exposure (default: all), and test its isolation again."""
-    chosen = [exposures.find(context.federation, name)] if name else context.federation.exposures
-    errors = namespaces.explain_absent(chosen, namespaces.find_absent(context, find_places(chosen)))
-    answers = verification.verify(context, chosen, all_members=True)
-    namespaces.raise_all(errors)
+    chosen = [desired_exposures.find(context.federation, name)] if name else context.federation.exposures
+    errors = proxy_namespaces.explain_absent(chosen, proxy_namespaces.find_absent(context, find_places(chosen)))
+    answers = exposure_verification.verify(context, chosen, all_members=True)
+    proxy_namespaces.raise_all(errors)
     return Result(context.federation, (), answers=answers)
 
 
@@ -147,11 +145,11 @@ def set_proxies(opened: Context, texts: Sequence[str], settings: Sequence[str], 
     used = places & {*find_places(context.federation.all_exposures)}
     for place in sorted(places - used):
         if place in (each.place for each in context.federation.proxies):  # a reset needs no namespace
-            exposures.check_namespace(context, place)
+            desired_exposures.check_namespace(context, place)
         context.observe(Note("has no proxies yet; the settings apply from its first exposure", str(place)))
     if dry_run:
         context.observe(Note(f"this would store {', '.join(settings)} for {', '.join(map(str, sorted(places)))}"))
-    admission.check(context, places & {*used, *(each.place for each in context.federation.proxies)})
+    proxy_admission.check(context, places & {*used, *(each.place for each in context.federation.proxies)})
     return _store(context, used, dry_run=dry_run)
 
 
@@ -159,20 +157,20 @@ def delete(  # noqa: PLR0913 - the options of the command
     caller: Caller, context: Context, name: str, *, sources: Sequence[str], to: Sequence[str], dry_run: bool
 ) -> Result:
     """Delete an exposure, or only some of its datacenters and callers. Finish an interrupted deletion."""
-    old = exposures.search(context.federation, name)
+    old = desired_exposures.search(context.federation, name)
     if old is None:
         if not _has_pending_changes(context):
-            exposures.find(context.federation, name)
-        return _store(context, proxies.list_unused(context), dry_run=dry_run)
+            desired_exposures.find(context.federation, name)
+        return _store(context, proxy_installation.list_unused(context), dry_run=dry_run)
     known = {each.name: each for each in context.federation.exposures}
     find = partial(find_tagged, caller, context)
     datacenters = [find_datacenter(context, each).name for each in sources]
-    callers = [place for text in to for place in exposures.parse_callers(context, text, old.namespace, find)]
-    new = exposures.without(old, datacenters if sources or to else old.datacenters, callers)
+    callers = [place for text in to for place in desired_exposures.parse_callers(context, text, old.namespace, find)]
+    new = desired_exposures.without(old, datacenters if sources or to else old.datacenters, callers)
     known[old.name] = new
     removed = {*old.servers} - {*new.servers} | {*callers}
-    if old.release and (new == old or namespaces.list_present(context, removed)):
-        exposures.require_own(old)  # a deleted namespace no longer contains the release
+    if old.release and (new == old or proxy_namespaces.list_present(context, removed)):
+        desired_exposures.require_own(old)  # a deleted namespace no longer contains the release
     if new == old and not _has_pending_changes(context):
         given = ", ".join(map(str, (*datacenters, *callers)))
         raise UsageError(f"{given} is not part of the exposure {name}", hint="list the exposures: meshkit expose list")
@@ -182,51 +180,59 @@ def delete(  # noqa: PLR0913 - the options of the command
     else:
         caller.confirm(f"{outcome}?")
     named = removed if new.sources else old.callers
-    required = proxies.find_required(context, [old], named)
-    return _store(exposures.with_exposures(context, known.values()), required, dry_run=dry_run)
+    required = proxy_installation.find_required(context, [old], named)
+    return _store(desired_exposures.with_exposures(context, known.values()), required, dry_run=dry_run)
 
 
 def add_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
     """Return the steps of another operation, followed by those for proxies, ServiceExports and observers."""
     if context.federation.observer:
         return (*_add_proxy_steps(context, steps), observer_installation.STEP)
-    if observer_removal.find_unwanted(context):
-        steps = (*steps, observer_removal.STEP)
+    if observer_installation.find_unwanted(context):
+        steps = (*steps, observer_installation.REMOVAL)
     return _add_proxy_steps(context, steps)
 
 
 def _add_proxy_steps(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
     if context.federation.service_exports:
-        return (*steps, installation.STEP, proxies.STEP, export_verification.STEP)
-    if not proxies.is_needed(context):
+        return (*steps, export_installation.STEP, proxy_installation.STEP, export_installation.VERIFICATION)
+    if not proxy_installation.is_needed(context):
         return steps
-    return (*steps, removal.STEP, proxies.STEP) if removal.find_unwanted(context) else (*steps, proxies.STEP)
+    return (
+        (*steps, export_removal.STEP, proxy_installation.STEP)
+        if export_removal.find_unwanted(context)
+        else (*steps, proxy_installation.STEP)
+    )
 
 
 def _has_pending_changes(context: Context) -> bool:
     quiet = replace(context, observe=ignore, skipped={})
-    return any(change.action != "verify" for change in proxies.plan(quiet))
+    return any(change.action != "verify" for change in proxy_installation.plan(quiet))
 
 
 def apply(context: Context, changed: Sequence[Exposure], *, dry_run: bool) -> Result:
     """Store and apply the exposures of a release, and test the isolation of new ones."""
     names = {each.name for each in changed}
     remaining = [each for each in context.federation.exposures if each.name in names]
-    required = proxies.find_required(context, changed)
-    admission.check(context, {*required} & {*find_places(remaining)})
+    required = proxy_installation.find_required(context, changed)
+    proxy_admission.check(context, {*required} & {*find_places(remaining)})
     result = _store(context, required, dry_run=dry_run)
     if not dry_run:
-        isolation.examine_new(context, verification.select_testable(context, remaining))
+        exposure_verification.examine_new_isolation(context, exposure_verification.select_testable(context, remaining))
     return result
 
 
 def _store(context: Context, required: Collection[Place], *, dry_run: bool) -> Result:
     """Store and apply the desired state. Don't wait for the proxies of other namespaces, which may be broken."""
     # The plan refuses conflicts before the desired state changes.
-    plan = runner.run_dry(context, [replace(proxies.STEP, plan=partial(proxies.plan, required=required))])
+    plan = runner.run_dry(
+        context, [replace(proxy_installation.STEP, plan=partial(proxy_installation.plan, required=required))]
+    )
     if dry_run:
         return Result(context.federation, plan)
-    step = replace(proxies.STEP, plan=lambda _: plan[0].changes, act=partial(proxies.act, required=required))
+    step = replace(
+        proxy_installation.STEP, plan=lambda _: plan[0].changes, act=partial(proxy_installation.act, required=required)
+    )
     with lock.held(context, "expose") as locked:
         shared_state.publish_everywhere(locked)
         return Result(context.federation, runner.run(locked, [step]))
@@ -249,7 +255,7 @@ SETTINGS_EXAMPLE = "meshkit expose proxies aks/shop --set cpuLimit=1"
 def _parse_place(context: Context, text: str) -> Place:
     """Parse ``CLUSTER/NAMESPACE``, or raise UsageError."""
     cluster, _, namespace = text.partition("/")
-    if not exposures.LABEL.fullmatch(namespace):
+    if not desired_exposures.LABEL.fullmatch(namespace):
         raise UsageError(
             f"invalid namespace {text!r}: expected CLUSTER/NAMESPACE", f"follow this example: {SETTINGS_EXAMPLE}"
         )
@@ -289,7 +295,7 @@ def find_changed_proxies(before: Federation, after: Federation) -> list[Place]:
 
 def list_proxy_settings(context: Context, namespaces: Sequence[str]) -> tuple[NamespaceProxies, ...]:
     """Return the settings of these namespaces, or of all that have proxies or settings."""
-    federation = reader.add_exports(context).federation
+    federation = export_reader.add_exports(context).federation
     places = {_parse_place(context, text) for text in namespaces}
     places = places or {*find_places(federation.all_exposures), *(each.place for each in federation.proxies)}
 
@@ -297,7 +303,7 @@ def list_proxy_settings(context: Context, namespaces: Sequence[str]) -> tuple[Na
         used = (each for each in federation.services if settings.place in (*each.servers, *each.callers))
         return NamespaceProxies(
             str(settings.place),
-            tuple(exposures.get_label(federation, each) for each in used),
+            tuple(desired_exposures.get_label(federation, each) for each in used),
             proxy_settings.describe_applied(settings),
             proxy_settings.describe(settings),
         )

@@ -20,11 +20,11 @@ from meshkit.diagnosis.trace.exposed.collect.survey import read_paths
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.summary import BROKEN
 from meshkit.mesh.federation.context import Context
-from meshkit.services.exports import reader
+from meshkit.services.exports import export_reader
 from meshkit.services.expose import isolation_outcomes, proxy_status, traffic_rules
 from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, UNKNOWN
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.observer import teams
+from meshkit.services.observer import team_visibility
 
 Paths = Sequence[ExposedEvidence]
 
@@ -35,8 +35,8 @@ PARTLY_READABLE = "partly readable"
 
 def list_services(context: Context) -> tuple[ExposedService, ...]:
     """Return all exposures and exported Services."""
-    context = reader.add_exports(context, with_problems=True)
-    visible = {each.name for each in teams.select_visible(context, context.federation.services)}
+    context = export_reader.add_exports(context, with_problems=True)
+    visible = {each.name for each in team_visibility.select_visible(context, context.federation.services)}
     copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
     if _is_hidden(paths):
         denials.raise_first(error for each in paths for error in each.source.unavailable.values())

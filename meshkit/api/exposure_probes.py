@@ -47,8 +47,8 @@ from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.specs import probes_file
 from meshkit.probes.specs.probe_request import TARGET_HELP, Pace, ProbeRequest, parse_target
 from meshkit.probes.specs.probe_schema import KINDS, MECHANISMS
-from meshkit.services.exports import reader
-from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION
+from meshkit.services.exports import export_reader
+from meshkit.services.exports.pod.export_entries import ALLOWED_ANNOTATION
 
 LIST_HINT = "list the exposures with their callers: meshkit expose list"
 _SOURCE = re.compile(r"(?P<datacenter>[\w-]+)(?:/(?P<namespace>[a-z0-9][-a-z0-9]*))?")
@@ -312,7 +312,7 @@ class _PodRules(plain_agents.AgentPodRules):
 def read_federation(context: Context) -> Federation:
     """Return the federation with its exports. Raise MeshkitError if no cluster's exports can be read."""
     context.state.require_complete()
-    reading = reader.read(context)
+    reading = export_reader.read(context)
     if not reading.states:
         context.raise_errors(reading.errors, len(context.clusters))
     for name, error in reading.errors.items():
@@ -351,7 +351,7 @@ def find_spec(context: Context, wanted: ProbeRequest, timing: Pace, expect: Sequ
 def warn_of_policies(context: Context, wanted: Sequence[ProbeSpec]) -> None:
     """Report the entries whose addresses meshkit's own NetworkPolicies close to the mesh probes."""
     if any(may_be_export(context.federation, spec) for spec in wanted):
-        context = reader.add_exports(context)
+        context = export_reader.add_exports(context)
     for spec in wanted:
         for text in list_warnings(context.federation, spec):
             context.observe(Note(text))
@@ -385,7 +385,7 @@ def _find_federation(context: Context, destination: str) -> Federation | None:
     dc = next((each for each in known.datacenters if each.name == datacenter), None)
     if not (dc and name and (known.exposures or known.service_exports)):
         return None
-    federation = reader.add_exports(context).federation
+    federation = export_reader.add_exports(context).federation
     if not search_imports(federation, destination):
         return None
     catalogs, _ = call_all({dc.name: mesh_discovery.create_catalog_calls(context, dc)}, mesh_discovery.TIMEOUT_S)

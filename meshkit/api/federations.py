@@ -48,11 +48,9 @@ from meshkit.mesh.federation.upgrade import route
 from meshkit.mesh.federation.upgrade.plan import keep_release_series
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan_output
-from meshkit.services.exports import preflight, removal, workloads
-from meshkit.services.expose import namespaces, proxy_config, proxy_objects, verification
-from meshkit.services.observer import installation as observer_installation
-from meshkit.services.observer import removal as observer_removal
-from meshkit.services.observer import workloads as observer_workloads
+from meshkit.services.exports import export_installation, export_objects, export_removal
+from meshkit.services.expose import exposure_verification, proxy_config, proxy_namespaces, proxy_objects
+from meshkit.services.observer import observer_installation, observer_objects
 
 
 @dataclass(frozen=True)
@@ -125,7 +123,7 @@ def federate(  # noqa: PLR0913 - the options of the command
                 if dc.context not in found.named:
                     caller.observe(Note("not named in this command; stays in the federation", dc.name))
             context, exposed = exposing.add_requests(caller, context, wanted.expose)
-            context = preflight.prepare(context)
+            context = export_installation.prepare(context)
             observer_installation.check_clusters(context)
             (deletions, ends_exports), clusters = call_together(
                 partial(_find_deletions, context), partial(_format_clusters, context)
@@ -150,20 +148,20 @@ def federate(  # noqa: PLR0913 - the options of the command
 def _find_deletions(context: Context) -> tuple[list[Deletion], bool]:
     """Return what the update deletes, and whether it turns off ServiceExports."""
     ending, unwanted_observers, dropped = call_together(
-        partial(removal.find_unwanted, context),
-        partial(observer_removal.find_unwanted, context),
+        partial(export_removal.find_unwanted, context),
+        partial(observer_installation.find_unwanted, context),
         partial(dropped_objects.list_deletions, context),
     )
-    deletions = [*dropped, *removal.list_deletions(context, ending)]
-    deletions += observer_removal.list_deletions(context, unwanted_observers)
+    deletions = [*dropped, *export_removal.list_deletions(context, ending)]
+    deletions += observer_installation.list_deletions(context, unwanted_observers)
     return deletions, bool(ending)
 
 
 def _run_and_verify(context: Context, shared: bytes | None, changed: Sequence[Exposure]) -> Result:
     tests = AnonymousTests()
     result = _run(context, shared, tests)
-    answers = verification.verify(context, changed)
-    namespaces.raise_skipped(context)
+    answers = exposure_verification.verify(context, changed)
+    proxy_namespaces.raise_skipped(context)
     tests.report(context)
     return replace(result, answers=answers)
 
@@ -258,7 +256,7 @@ def render(
             quiet = replace(context, observe=ignore)  # the first rendering has shown the warnings
             rendered = rendering.render_datacenters(quiet, addresses, unread)
         context, _ = exposing.add_requests(caller, context, found.federation.expose)
-        namespaces.raise_all([*context.skipped.values()])
+        proxy_namespaces.raise_all([*context.skipped.values()])
     return tuple(_add_proxies(context.federation, one) for one in rendered)
 
 
@@ -267,9 +265,9 @@ def _add_proxies(federation: Federation, one: RenderedDatacenter) -> RenderedDat
     objects = (each for place in places for each in proxy_objects.create_objects(federation, one.datacenter, place))
     shared = []
     if federation.service_exports:
-        shared = [create_namespace(SHARED_NAMESPACE), *workloads.create_all(federation, one.datacenter)]
+        shared = [create_namespace(SHARED_NAMESPACE), *export_objects.create_all(federation, one.datacenter)]
     if federation.observer:
-        shared += observer_workloads.create_all(federation, one.datacenter)
+        shared += observer_objects.create_all(federation, one.datacenter)
     return replace(one, objects=(*one.objects, *shared, *objects))
 
 

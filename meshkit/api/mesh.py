@@ -18,7 +18,7 @@ from meshkit.mesh.consul.config_entries import Action, Intention
 if TYPE_CHECKING:
     from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.clusters.procedures import Step
-    from meshkit.diagnosis.connectivity.results import ConnectivityReport
+    from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
     from meshkit.mesh.federation.context import Context
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.services.expose.flows import TrafficReport
-    from meshkit.services.expose.requests.listing import RequestReport
-    from meshkit.services.expose.steering import Steering
+    from meshkit.services.expose.requests.request_listing import RequestReport
+    from meshkit.services.expose.traffic_meter import TrafficReport
+    from meshkit.services.expose.traffic_rules import Steering
 
 
 class Timing(TypedDict, total=False):
@@ -524,7 +524,7 @@ class Mesh:
 
     @contextmanager
     def _connect_for_exposures(self, *, partial: bool = False) -> Iterator[tuple[Caller, Context]]:
-        from meshkit.services.expose.permissions import explain_denial
+        from meshkit.services.expose.exposer_permissions import explain_denial
 
         with (
             self._attend() as caller,

@@ -13,7 +13,7 @@ from meshkit.base.model.federation_state import CheckResult, Deadline, ListedPro
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.issues import DoctorReport, Issue
-    from meshkit.services.expose.verification import Answer
+    from meshkit.services.expose.exposure_verification import Answer
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,7 @@ from meshkit.mesh.federation.rotation.replacement import CHECK
 from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.report import plan_output
-from meshkit.services.expose import exposures, namespaces
+from meshkit.services.expose import desired_exposures, proxy_namespaces
 
 COMMAND = "promote"
 UNSUPPORTED = (
@@ -109,7 +109,7 @@ def _check_name(context: Context, name: str) -> None:
 def _promote(caller: Caller, context: Context, course: Course, *, dry_run: bool) -> Result:
     promotion = course.promotion
     after = replace(context, federation=course.after)
-    after = exposures.with_exposures(after, removals.list_kept_exposures(context, course.leaving))
+    after = desired_exposures.with_exposures(after, removals.list_kept_exposures(context, course.leaving))
     first_steps = _create_first_steps(course, after.federation)
     takeover = steps.create_takeover(after.federation, caller.confirm, rotations.list_renewals(after.federation))
     lost = StepResult("data", 0.0, _list_losses(after, course))
@@ -123,7 +123,7 @@ def _promote(caller: Caller, context: Context, course: Course, *, dry_run: bool)
     caller.confirm(_create_question(course))
     with _report_unfinished(context):
         results = _run(after, course, first_steps, takeover)
-    namespaces.raise_skipped(context)
+    proxy_namespaces.raise_skipped(context)
     return Result(replace(after.federation, promotion=None), (lost, *results), datacenters=(promotion.new,))
 
 

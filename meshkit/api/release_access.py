@@ -17,7 +17,7 @@ from meshkit.deploy.records import Extent
 from meshkit.mesh.federation.caller import Caller
 
 if TYPE_CHECKING:
-    from meshkit.services.rollouts.mesh_link import MeshLink
+    from meshkit.services.rollouts.release_exposures import MeshLink
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ class Access:
         """Connect to the chosen federation, or else to the one with this name, or else to the only one."""
         from meshkit.api import exposing
         from meshkit.mesh.federation.desired.lookup import FederationChoice
-        from meshkit.services.rollouts.mesh_link import MeshLink
+        from meshkit.services.rollouts.release_exposures import MeshLink
 
         if self._link is None:
             found = FederationChoice(self.choice.federation or name).find(self._caller)

@@ -30,10 +30,10 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
 from meshkit.report.plan_output import describe_change
-from meshkit.services.exports import reader, removal
-from meshkit.services.expose import exposures, leftover_services, proxies, proxy_index
+from meshkit.services.exports import export_reader, export_removal
+from meshkit.services.expose import desired_exposures, proxy_index, proxy_installation, proxy_updates
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.observer import removal as observer_removal
+from meshkit.services.observer import observer_installation
 
 SECRETS = "the federation's CA, keys and tokens"
 
@@ -108,7 +108,7 @@ def leave(  # noqa: PLR0913 - the options of the command
         return result
     deletion_plans.approve(context, deletions, partial(_confirm_leaving, context, leaving, cleared, confirm))
     with lock.held(context, "leave", leaving=skip) as locked, leftovers.report_removal(context, cleared):
-        smaller = exposures.with_exposures(locked, list_kept_exposures(context, leaving.names))
+        smaller = desired_exposures.with_exposures(locked, list_kept_exposures(context, leaving.names))
         datacenter_removal.remove_from_federation(
             smaller,
             leaving,
@@ -171,14 +171,14 @@ def _confirm_leaving(
 def list_kept_exposures(context: Context, leaving: Sequence[str]) -> list[Exposure]:
     """Return the exposures without the sources and callers in the leaving datacenters."""
     return [
-        exposures.without(each, leaving, [place for place in each.callers if place.datacenter in leaving])
+        desired_exposures.without(each, leaving, [place for place in each.callers if place.datacenter in leaving])
         for each in context.federation.exposures
     ]
 
 
 def _find_unused_places(context: Context, leaving: Sequence[str]) -> set[Place]:
     """Return the namespaces of the remaining datacenters that lose their last exposure."""
-    smaller = exposures.with_exposures(context, list_kept_exposures(context, leaving))
+    smaller = desired_exposures.with_exposures(context, list_kept_exposures(context, leaving))
     unused = {*find_places(context.federation.exposures)} - {*find_places(smaller.federation.exposures)}
     return {place for place in unused if place.datacenter not in leaving}
 
@@ -189,7 +189,7 @@ def _plan_services(
     """Return what happens to the Services in these clusters and other namespaces. Before a real run, also show it."""
     listed, _ = context.try_each(partial(proxy_index.read, context), cleared)
     places = {*others, *(place for found in listed.values() for place in found)}
-    changes = leftover_services.describe_removal(context, places)
+    changes = proxy_updates.describe_removal(context, places)
     if changes and not dry_run:
         context.observe(Message("\n".join(["services:", *(f"  {describe_change(each)}" for each in changes)])))
     return StepResult("services", 0.0, tuple(changes))
@@ -197,7 +197,7 @@ def _plan_services(
 
 def note_lost_exposures(context: Context, leaving: Sequence[str]) -> None:
     """Warn about the Services that only the leaving datacenters serve."""
-    exports = reader.read(context).list_exports(context.federation.zone)
+    exports = export_reader.read(context).list_exports(context.federation.zone)
     lost = [each.name for each in list_kept_exposures(context, leaving) if each.callers and not each.sources]
     lost += [each.full_name for each in exports if set(each.datacenters) <= set(leaving)]
     if lost:
@@ -220,16 +220,16 @@ def create_plan(
 def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list[Deletion]:
     return [
         *deleted_data.list_deletions(context, datacenters),
-        *removal.list_deletions(context, datacenters),
-        *observer_removal.list_deletions(context, datacenters),
+        *export_removal.list_deletions(context, datacenters),
+        *observer_installation.list_deletions(context, datacenters),
     ]
 
 
 def _remove_proxies(context: Context, dc: Datacenter) -> None:
     """Remove the workloads that depend on Consul from a cluster."""
-    observer_removal.remove(context, dc)
-    removal.remove(context, dc)
-    proxies.remove_all(context, dc)
+    observer_installation.remove(context, dc)
+    export_removal.remove(context, dc)
+    proxy_installation.remove_all(context, dc)
 
 
 def find_former_primary(federation: Federation, names: Sequence[str]) -> Place | None:

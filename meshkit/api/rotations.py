@@ -20,10 +20,10 @@ from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation import ca, catalog, certificates, due, mesh_ca, other_tokens, tokens
 from meshkit.mesh.federation.state import unfinished
 from meshkit.report import upgrade_output
-from meshkit.services.expose import credentials, namespaces, root_renewal
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose import proxy_credentials, proxy_namespaces
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.observer import credentials as observer_credentials
+from meshkit.services.observer import observer_installation
 
 
 def check_names(names: Sequence[str], *, if_due: bool) -> None:
@@ -40,9 +40,9 @@ def check_names(names: Sequence[str], *, if_due: bool) -> None:
 
 def list_renewals(federation: Federation) -> list[Step[Context]]:
     """Return the steps that update the pods whose Secrets depend on the CA and the management token."""
-    renewals = [credentials.RENEW] if federation.all_exposures else []
+    renewals = [proxy_credentials.RENEW] if federation.all_exposures else []
     if federation.observer:
-        renewals.append(observer_credentials.RENEW)
+        renewals.append(observer_installation.RENEW)
     return renewals
 
 
@@ -53,8 +53,8 @@ def _create_steps(context: Context, names: Sequence[str], *, is_key_lost: bool =
         # These pods must trust a new CA before servers use it, and need new tokens when the old ones are revoked.
         follow_ups |= dict.fromkeys(("trust", "revoke"), list_renewals(context.federation))
     if context.federation.all_exposures:
-        follow_ups[mesh_ca.RENEW] = [root_renewal.CERTIFICATES]
-        follow_ups[mesh_ca.DISTRUST] = [credentials.RENEW, root_renewal.REFUSAL]
+        follow_ups[mesh_ca.RENEW] = [proxy_credentials.CERTIFICATES]
+        follow_ups[mesh_ca.DISTRUST] = [proxy_credentials.RENEW, proxy_credentials.REFUSAL]
     steps = catalog.choose_steps(context, names, is_key_lost=is_key_lost)
     groups = [[step, *follow_ups.get(step.name, ())] for step in steps]
     if _includes_other_tokens(context, names):
@@ -72,7 +72,7 @@ def _list_derived_tokens(context: Context) -> list[str]:
     identities = [get_identity(place) for place in find_places(context.federation.all_exposures)]
     if context.federation.observer:
         identities.append(observer_protocol.NAME)
-    return [credentials.derive_token(context, identity) for identity in identities]
+    return [proxy_credentials.derive_token(context, identity) for identity in identities]
 
 
 def plan_other_tokens(context: Context) -> tuple[Change, ...]:
@@ -166,5 +166,5 @@ def rotate(  # noqa: PLR0913 - the options of the command
         problem = catalog.find_problem(locked, names)
     if problem:
         raise IncompleteError("the rotation has ended, but the federation is unhealthy", (problem,), result)
-    namespaces.raise_skipped(context)
+    proxy_namespaces.raise_skipped(context)
     return result

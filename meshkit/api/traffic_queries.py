@@ -25,15 +25,14 @@ from meshkit.base.model.federation import Federation
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.services.exports import reader as export_reader
-from meshkit.services.expose import exposures, proxy_status
-from meshkit.services.expose.flows import TrafficReport, complete_flows
-from meshkit.services.expose.meter import Meter, read_sample
+from meshkit.services.exports import export_reader
+from meshkit.services.expose import desired_exposures, proxy_status
 from meshkit.services.expose.prices import Prices
-from meshkit.services.expose.requests import reader
-from meshkit.services.expose.requests.listing import RequestReport, create_report
-from meshkit.services.expose.requests.model import RecordedRequest
-from meshkit.services.observer import teams
+from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests.recorded_requests import RecordedRequest
+from meshkit.services.expose.requests.request_listing import RequestReport, create_report
+from meshkit.services.expose.traffic_meter import Meter, TrafficReport, complete_flows, read_sample
+from meshkit.services.observer import team_visibility
 
 
 class Selection(NamedTuple):
@@ -47,7 +46,7 @@ class Selection(NamedTuple):
 def select_services(context: Context, service: str) -> Selection:
     """Return one Service or member, or all without a name. Read the exports only if no exposure has the name."""
     if service and (found := _search(context.federation, service)):
-        return Selection(context, split_all(teams.select_visible(context, found)), {})
+        return Selection(context, split_all(team_visibility.select_visible(context, found)), {})
     exports = export_reader.read(context)
     context = exports.add_to(context)
     if not context.federation.services:
@@ -56,16 +55,16 @@ def select_services(context: Context, service: str) -> Selection:
     if service and not found:
         context.raise_errors(exports.errors, total=len(context.clusters))  # an unread cluster may export it
         # Without the setting, the error suggests a similar name instead of assuming unread exports.
-        found = [exposures.find(replace(context.federation, service_exports=None), service)]
+        found = [desired_exposures.find(replace(context.federation, service_exports=None), service)]
     errors = {Place(name, SHARED_NAMESPACE): error for name, error in exports.errors.items()}
-    return Selection(context, split_all(teams.select_visible(context, found)), errors)
+    return Selection(context, split_all(team_visibility.select_visible(context, found)), errors)
 
 
 def _search(federation: Federation, service: str) -> Sequence[Exposure]:
     parts = split_all(federation.services)
     if members := [each for each in parts if each.member and service in (each.traffic_name, each.dns_name)]:
         return members
-    found = exposures.search(federation, service)
+    found = desired_exposures.search(federation, service)
     return [found] if found else []
 
 
@@ -162,7 +161,7 @@ def follow_requests(
 
 
 def _read_selection(selection: Selection, since_s: float) -> RequestReport:
-    record = reader.read(selection.context, selection.chosen, since_s=since_s)
+    record = record_reader.read(selection.context, selection.chosen, since_s=since_s)
     unavailable = {**record.unavailable, **{str(place): error for place, error in selection.errors.items()}}
     return create_report(selection.chosen, replace(record, unavailable=unavailable), since_s)
 

@@ -12,7 +12,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.provision.clouds import LAB
 from meshkit.provision.records import Plan, Record
 from meshkit.report.plan_output import describe_change
-from meshkit.services.expose.planning.sites import SYSTEM_NAMESPACES
+from meshkit.services.expose.planning.site_configs import SYSTEM_NAMESPACES
 
 STEP = "widens access"
 GATEWAY = "the gateway's load balancer"

@@ -27,7 +27,7 @@ def create_app(action: Action, summary: str) -> App:
     def write(
         source: Source, destination: Destination, *, change: ChangeOptions, federation: ExistingFederation
     ) -> None:
-        from meshkit.services.expose.planning.configs import PREFIX
+        from meshkit.services.expose.planning.site_configs import PREFIX
 
         mesh = federation.mesh()
         changed = (mesh.allow if action == "allow" else mesh.deny)(source, destination, dry_run=change.dry_run)

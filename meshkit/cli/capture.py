@@ -20,12 +20,12 @@ from meshkit.base.events import Observer, Progress, ignore
 from meshkit.cli import completion, console, output_filter
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation, Output
-from meshkit.diagnosis.capture.live.container import TASK
-from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
-from meshkit.diagnosis.capture.session import Result
+from meshkit.diagnosis.capture.capture_container import TASK
+from meshkit.diagnosis.capture.capture_session import Result
+from meshkit.diagnosis.capture.pcap_files import CaptureWriter
 
 if TYPE_CHECKING:
-    from meshkit.diagnosis.capture.recording import Outcome
+    from meshkit.diagnosis.capture.live_capture import Outcome
 
 app = App()
 MIN_S = 0.1
@@ -110,14 +110,14 @@ def capture(
     """
     _check(options)
     from meshkit.base.config import units
-    from meshkit.diagnosis.capture import recording
+    from meshkit.diagnosis.capture import live_capture
 
     for_s = units.parse_duration_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
     writer = CaptureWriter(options.write, force=options.force, directions=not options.read) if options.write else None
     if writer:
         writer.check()
     if options.read:
-        result, failures = recording.read(options.read, options.sni, options.ports, writer, options.count or 0)
+        result, failures = live_capture.read(options.read, options.sni, options.ports, writer, options.count or 0)
     else:
         result, failures = _capture_live(options, federation, for_s, writer)
     show_result(result, output, connections=connections)
@@ -127,10 +127,10 @@ def capture(
 def _capture_live(
     options: CaptureOptions, federation: ExistingFederation, for_s: float | None, writer: CaptureWriter | None
 ) -> Outcome:
-    from meshkit.diagnosis.capture import recording
-    from meshkit.diagnosis.capture.live.capture_target import find_capture_target
-    from meshkit.diagnosis.capture.live.run import Capture
-    from meshkit.diagnosis.capture.session import CaptureSession
+    from meshkit.diagnosis.capture import live_capture
+    from meshkit.diagnosis.capture.capture_container import find_capture_target
+    from meshkit.diagnosis.capture.capture_session import CaptureSession
+    from meshkit.diagnosis.capture.live_capture import Capture
     from meshkit.mesh.federation.context import find_datacenter
 
     with federation.open() as opened:
@@ -140,7 +140,7 @@ def _capture_live(
             source=dc.name, sni=options.sni, ports=target.ports, writer=writer, count=options.count or 0
         )
         with ProgressView(opened.observe, dc.name) as view:
-            return recording.run(Capture(opened, target, session), for_s, writer, view)
+            return live_capture.run(Capture(opened, target, session), for_s, writer, view)
 
 
 def _check(options: CaptureOptions) -> None:

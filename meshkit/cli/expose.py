@@ -351,7 +351,7 @@ def delete(
       meshkit expose delete staging/backend             # if several namespaces expose the name
       meshkit drain gke backend && meshkit expose delete backend --from gke
     """
-    from meshkit.services.expose.exposures import search
+    from meshkit.services.expose.desired_exposures import search
 
     mesh = federation.mesh(yes=execution.yes, timeout=execution.timeout)
     result = mesh.delete_exposure(exposure, sources=sources or (), to=to or (), dry_run=execution.dry_run)

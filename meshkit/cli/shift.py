@@ -36,7 +36,7 @@ def shift(
       meshkit shift backend aks=90 eks=10
       meshkit shift backend --reset
     """
-    from meshkit.services.expose.steering import format_weights
+    from meshkit.services.expose.traffic_rules import format_weights
 
     pairs = [re.fullmatch(r"(.+)=([0-9]{1,9})%?", text) for text in weights or ()]
     parsed = {pair[1]: int(pair[2]) for pair in pairs if pair}

@@ -20,11 +20,11 @@ from meshkit.cli import console, exit_codes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation, Output
 from meshkit.report import request_output
-from meshkit.services.expose.requests.listing import RequestReport
-from meshkit.services.expose.requests.model import RecordedRequest
+from meshkit.services.expose.requests.recorded_requests import RecordedRequest
+from meshkit.services.expose.requests.request_listing import RequestReport
 
 if TYPE_CHECKING:
-    from meshkit.services.expose.flows import TrafficReport
+    from meshkit.services.expose.traffic_meter import TrafficReport
 
 app = App()
 PRICE = "US dollars for each GiB that a cluster sends, or with FROM:TO, sends to one other cluster. Repeatable."

@@ -12,11 +12,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from meshkit.base.model.federation import host_port
-from meshkit.diagnosis.capture.connection import Connection
-from meshkit.diagnosis.capture.icmp import IcmpError, add_errors
-from meshkit.diagnosis.capture.session import Result
-from meshkit.diagnosis.capture.stream import TcpStream
-from meshkit.diagnosis.capture.totals import Destination, SideTotals, Totals
+from meshkit.diagnosis.capture.capture_session import Result
+from meshkit.diagnosis.capture.connection_table import Destination, SideTotals, Totals
+from meshkit.diagnosis.capture.packet_headers import IcmpError, add_errors
+from meshkit.diagnosis.capture.tcp_connections import Connection, TcpStream
 from meshkit.diagnosis.capture.traffic_type import TrafficType
 from meshkit.probes.evaluation.probe_summary import Sketch
 from meshkit.probes.reasons import format_one_line

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from meshkit.base.model.federation_state import CheckResult
-from meshkit.diagnosis.connectivity.results import ConnectivityReport
+from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
 from meshkit.report import check_output
 from meshkit.report.plan_output import describe_change
 

@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from meshkit.report.formatting import NOTHING, format_duration, format_period
-from meshkit.services.expose.requests.listing import RequestReport, ServiceRequests
-from meshkit.services.expose.requests.model import APPLICATION, CALLER, RecordedRequest
+from meshkit.services.expose.requests.recorded_requests import APPLICATION, CALLER, RecordedRequest
+from meshkit.services.expose.requests.request_listing import RequestReport, ServiceRequests
 
 ROW = "{:<10}  {:<9}  {:<6}  {:<8}  {}"
 HEADING = ROW.format("TIME (UTC)", "OUTCOME", "STATUS", "DURATION", "REQUEST")

@@ -12,7 +12,7 @@ from itertools import groupby
 from typing import Any
 
 from meshkit.base.model.federation_state import WORST_FIRST
-from meshkit.diagnosis.support.document import Bundle, File
+from meshkit.diagnosis.support.bundle_content import Bundle, File
 from meshkit.report import check_output, probes, status_output, trace_output
 from meshkit.report.formatting import count, format_period
 from meshkit.report.html.markup import Markup, badge, bullets, facts, finding, findings, render_page, section, tag

@@ -32,13 +32,12 @@ from meshkit.probes.nodes import node_report
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.nodes.node_results import NODE
 from meshkit.probes.outages.outage_records import Records
-from meshkit.services.exports import reader
+from meshkit.services.exports import export_reader
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.flows import Flow, merge_flows
-from meshkit.services.expose.meter import Meter, read_sample
 from meshkit.services.expose.pod.proxy_names import READY
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.observer import teams
+from meshkit.services.expose.traffic_meter import Flow, Meter, merge_flows, read_sample
+from meshkit.services.observer import team_visibility
 
 UNKNOWN = "unknown"
 STEPS = 5
@@ -103,7 +102,7 @@ class TrafficReader:
         """Return a reason for each namespace whose proxies have Services that a team's role hides."""
         here = replace(self._context, federation=replace(self._context.federation, datacenters=(self._dc,)))
         try:
-            visible = {each.name for each in teams.select_visible(here, self._exposures)}
+            visible = {each.name for each in team_visibility.select_visible(here, self._exposures)}
         except ForbiddenError:
             visible = set()
         places = find_places([each for each in self._exposures if each.name not in visible], self._dc.name)
@@ -111,7 +110,7 @@ class TrafficReader:
 
     def _read_services(self, stored: Federation) -> tuple[Exposure, ...]:
         self._context = replace(self._context, federation=self._context.federation.with_exposures_of(stored))
-        exports = reader.read(self._context, [self._dc])
+        exports = export_reader.read(self._context, [self._dc])
         self._context.raise_errors(exports.errors, total=1)
         return exports.add_to(self._context).federation.services
 

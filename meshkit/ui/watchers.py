@@ -36,7 +36,7 @@ from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Records, index_by_series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Series
-from meshkit.services.expose.requests.listing import RequestReport
+from meshkit.services.expose.requests.request_listing import RequestReport
 from meshkit.ui.cluster_readers import NodeReader, OutageReader, TrafficReader, add_new_exposures, read_exposures
 from meshkit.ui.event_history import Event, create_unread, parse_revision, parse_warning
 from meshkit.ui.live_overview import MAX_DATACENTERS, choose_destinations

@@ -22,7 +22,7 @@ from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
-from meshkit.services.exports.manifests import COMPONENT
+from meshkit.services.exports.export_objects import COMPONENT
 from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 NAMES = ("exports-a", "exports-b", "exports-c")

@@ -27,7 +27,7 @@ from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import exposures, verification
+from meshkit.services.expose import desired_exposures, exposure_verification
 
 NAMESPACE = "bench-expose"
 NAME = "bench"
@@ -106,7 +106,7 @@ def install(bench: Bench) -> Iterator[None]:
 def delete_exposures(caller: Caller, context: Context) -> None:
     """Delete all exposures of the benchmark in one run."""
     if own := [each for each in context.federation.exposures if each.namespace.startswith(NAMESPACE)]:
-        kept = exposures.with_exposures(context, set(context.federation.exposures) - set(own[1:]))
+        kept = desired_exposures.with_exposures(context, set(context.federation.exposures) - set(own[1:]))
         exposing.delete(caller, kept, own[0].name, sources=(), to=(), dry_run=False)
 
 
@@ -170,7 +170,7 @@ def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
 def _expose_all(caller: Caller, opened: Context, requests: Sequence[ExposeRequest]) -> None:
     context, added = exposing.add_requests(caller, opened, requests[:-1])
     exposing.expose(caller, context, requests[-1], dry_run=False)
-    verification.verify(context, added)
+    exposure_verification.verify(context, added)
 
 
 def create_address(kube: Kube, name: str, app: str, ports: Sequence[Manifest], kind: str = "ClusterIP") -> str:

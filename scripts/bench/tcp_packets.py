@@ -9,8 +9,8 @@ from contextlib import suppress
 from functools import cache
 from itertools import chain, count, cycle, islice
 
-from meshkit.diagnosis.capture.packet import Packet
-from meshkit.diagnosis.capture.segment import ACK, FIN, SYN
+from meshkit.diagnosis.capture.packet_headers import ACK, FIN, SYN
+from meshkit.diagnosis.capture.pod.captured_packets import Packet
 
 PORT = 8443
 CLIENT = 0xC6120000

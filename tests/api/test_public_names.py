@@ -10,7 +10,7 @@ import pytest
 import meshkit
 from compatibility.surface import ROOT, find_python_names
 from meshkit.diagnosis.trace import issues
-from meshkit.services.expose.verification import Answer
+from meshkit.services.expose.exposure_verification import Answer
 
 GUIDE = (ROOT / "docs/guides/python.md").read_text()
 NAMES = dict(find_python_names())

@@ -20,7 +20,7 @@ from meshkit.base import redaction
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.redaction import MIN_SECRET_LENGTH, KnownSecrets
-from meshkit.diagnosis.support.redaction import Redactor
+from meshkit.diagnosis.support.bundle_content import Redactor
 from meshkit.lab import command
 from meshkit.mesh.pki.secret_types import Token
 from meshkit.probes import reasons
@@ -122,7 +122,7 @@ OTHER_CUTS = {
         "line",
     ): "the file has its own, stricter redaction, which hides the cut word",
     ("clusters/backends/credential_plugin.py", "lines"): "they are already redacted",
-    ("diagnosis/capture/pcap_file.py", "body"): "a block of a capture",
+    ("diagnosis/capture/pcap_files.py", "body"): "a block of a capture",
     (
         "mesh/federation/charts/official/resources.py",
         "_ILLEGAL.sub('-', destination.lower()).strip('-')",

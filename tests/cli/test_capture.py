@@ -19,8 +19,8 @@ from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Event, Progress, ignore
 from meshkit.cli import capture
-from meshkit.diagnosis.capture.pcap_reader import read_file
-from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
+from meshkit.diagnosis.capture.capture_session import read_file
+from meshkit.diagnosis.capture.pcap_files import CaptureWriter
 from meshkit.mesh.federation import runner
 from report.captures import result as sample
 
@@ -219,7 +219,7 @@ class TestView:
 def test_help_imports_no_packet_library(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYTHONPATH", raising=False)  # the simulation of macOS imports scapy
     # Importing scapy takes half a second, which would delay the help.
-    code = "import sys, meshkit.cli.capture, meshkit.diagnosis.capture.live.run; print('scapy' in sys.modules)"
+    code = "import sys, meshkit.cli.capture, meshkit.diagnosis.capture.live_capture; print('scapy' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout == "False\n"
 

@@ -15,16 +15,16 @@ from meshkit.api import connectivity_runs, connectivity_steps
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.connectivity import workload
-from meshkit.diagnosis.connectivity.pod import program
-from meshkit.diagnosis.connectivity.results import Outcome
-from meshkit.diagnosis.connectivity.scratch import NAMESPACE, REF
+from meshkit.diagnosis.connectivity import scratch_namespace
+from meshkit.diagnosis.connectivity.connectivity_results import Outcome
+from meshkit.diagnosis.connectivity.pod import download_program
+from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE, REF
 from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
 from meshkit.probes.control import agent_runs
 from meshkit.probes.evaluation.probe_summary import Summary
-from meshkit.services.expose import isolation
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose import exposure_verification
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import DENIED, NO_PODS, PROXY
 
 CHECK = "check --connectivity --yes"
@@ -37,7 +37,7 @@ class Traffic(Shop):
         super().__init__(world, meshkit)
         self.download = {}
         self.probes = {"ok": 10}
-        self.isolation = isolation.ISOLATED
+        self.isolation = exposure_verification.ISOLATED
         self.denied_status = 503
         self.on_fetch = lambda: None
 
@@ -58,10 +58,10 @@ class Traffic(Shop):
     def fetch(self, context, caller, service, path):
         self.on_fetch()
         (server,) = next(each for each in context.federation.exposures if each.hostname == service).datacenters
-        body = b"".join(program.generate_download(server))
+        body = b"".join(download_program.generate_download(server))
         status = self.denied_status if self.is_denied(caller, server) else 200
         response = {"status": status, "size": len(body), "sha256": hashlib.sha256(body).hexdigest(), "error": ""}
-        return response | (self.download if path == program.DOWNLOAD_PATH else {})
+        return response | (self.download if path == download_program.DOWNLOAD_PATH else {})
 
     def collect_windows(self, _session, plan, *_, **__):
         ((probe,),) = plan.probes.values()
@@ -80,10 +80,12 @@ def federate(world, meshkit, monkeypatch, tmp_path):
         runner.run(world.context())
         made = Traffic(world, meshkit)
         monkeypatch.chdir(tmp_path)
-        monkeypatch.setattr(program, "DOWNLOAD_BYTES", program.BLOCK_BYTES)
-        monkeypatch.setattr(workload, "fetch", made.fetch)
+        monkeypatch.setattr(download_program, "DOWNLOAD_BYTES", download_program.BLOCK_BYTES)
+        monkeypatch.setattr(scratch_namespace, "fetch", made.fetch)
         monkeypatch.setattr(agent_runs, "collect_windows", made.collect_windows)
-        monkeypatch.setattr(isolation, "_test", lambda _, __, imports: (dict.fromkeys(imports, made.isolation), ""))
+        monkeypatch.setattr(
+            exposure_verification, "_test", lambda _, __, imports: (dict.fromkeys(imports, made.isolation), "")
+        )
         monkeypatch.setattr(connections, "connect", made.connect)
         monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)
         monkeypatch.setattr(gather, "Trace", lambda *_: lambda: made.mesh)
@@ -134,8 +136,8 @@ def test_three_clusters_pass_without_changing_other_namespaces(federate, world):
         ({"probes": {"ok": 9, "timeout": 1}}, 1, {"probe": "fail"}),
         ({"probes": {}}, 3, {"probe": "skip"}),
         ({"denied_status": 200}, 1, {"denial": "fail"}),
-        ({"isolation": isolation.UNKNOWN}, 3, {"isolation": "skip"}),
-        ({"isolation": isolation.OPEN}, 0, {"isolation": "warn"}),
+        ({"isolation": exposure_verification.UNKNOWN}, 3, {"isolation": "skip"}),
+        ({"isolation": exposure_verification.OPEN}, 0, {"isolation": "warn"}),
     ],
 )
 def test_step_notices_its_fault(traffic, fault, code, verdicts):

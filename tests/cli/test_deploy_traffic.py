@@ -9,8 +9,8 @@ import yaml
 from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, FakeTraffic, list_kills
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.services.expose import meter
-from meshkit.services.expose.planning.objects import is_own
+from meshkit.services.expose import traffic_meter
+from meshkit.services.expose.planning.exposure_objects import is_own
 from meshkit.services.expose.pod.proxy_names import NO_PODS, REFUSED, RULES
 from meshkit.services.rollouts.valves import Valves
 
@@ -117,7 +117,7 @@ def test_too_few_requests_are_no_pass(fleet):
 
 
 def test_gate_names_unreadable_counters(fleet, monkeypatch):
-    monkeypatch.setattr(meter, "COUNTERS", ["unknown"])
+    monkeypatch.setattr(traffic_meter, "COUNTERS", ["unknown"])
     said = fleet.deploy("2", "", 1)
     assert "failed its gate at 50%: can't parse the counters" in said
     assert "hint: check the proxies before you deploy again: kubectl --context aks -n shop describe pods" in said

@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.plain import findings
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import Leg
-from meshkit.services.exports import reader
+from meshkit.services.exports import export_reader
 from meshkit.services.expose.pod.proxy_names import PROXY
 
 run = test_service_exports.run
@@ -59,7 +59,7 @@ def detect_all(kind):
 
 @pytest.mark.usefixtures("on")
 def test_no_fix_of_an_export_has_a_generated_name(world):
-    context = reader.add_exports(replace(world.context(), federation=world.state.identity().federation))
+    context = export_reader.add_exports(replace(world.context(), federation=world.state.identity().federation))
     evidence = next(each for each in survey.read_paths(context) if each.path.exposure.service == "backend")
     exposure = evidence.path.exposure
     assert all(map(GENERATED.search, (exposure.name, exposure.import_name, str(evidence.path.port.proxy_port))))

@@ -18,7 +18,7 @@ from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
-from meshkit.services.expose import permissions
+from meshkit.services.expose import exposer_permissions
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from released import COMMITS, extract
 
@@ -316,7 +316,7 @@ def test_previous_release_refuses_members(db, world, tmp_path_factory):
 
 
 def test_listed_permissions_are_enough(db, world, monkeypatch):
-    rules = [rule for rules in permissions.SCOPES.values() for rule in rules]
+    rules = [rule for rules in exposer_permissions.SCOPES.values() for rule in rules]
     used = set()
     for cluster in world.clusters.values():
         monkeypatch.setattr(cluster.faults, "allows", lambda *access: used.add(access) or True)

@@ -9,7 +9,7 @@ import yaml
 from fakes.federation import officially
 from fakes.proxies import FakeProxies
 from meshkit.mesh.federation import runner
-from meshkit.services.expose import permissions
+from meshkit.services.expose import exposer_permissions
 
 EXAMPLE = Path(__file__).parents[2] / "docs/operations/examples/exposer.yaml"
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
@@ -31,21 +31,21 @@ def test_example_has_listed_rules():
     roles = [each["rules"] for each in yaml.safe_load_all(EXAMPLE.read_text()) if "rules" in each]
     found = [
         tuple(
-            permissions.Rule(
+            exposer_permissions.Rule(
                 tuple(each["verbs"]), tuple(each["resources"]), *each["apiGroups"], tuple(each.get("resourceNames", ()))
             )
             for each in rules
         )
         for rules in roles
     ]
-    assert found == list(permissions.SCOPES.values())
+    assert found == list(exposer_permissions.SCOPES.values())
 
 
 def test_rules_are_enough_for_official_chart(world, meshkit, monkeypatch):
     world.federation = officially(world.federation)
     runner.run(world.context())
     FakeProxies(world)
-    rules = [rule for rules in permissions.SCOPES.values() for rule in rules]
+    rules = [rule for rules in exposer_permissions.SCOPES.values() for rule in rules]
     allowed = {(verb, resource) for rule in rules for verb in rule.verbs for resource in rule.resources}
     used = set()
 
@@ -68,7 +68,7 @@ def test_missing_permission_shows_all_permissions(federated, meshkit, line):
     result = meshkit(*line.split())
     assert result.code == 1
     assert "cannot get resource configmaps" in result.err
-    assert all(str(rule) in result.err for rules in permissions.SCOPES.values() for rule in rules)
+    assert all(str(rule) in result.err for rules in exposer_permissions.SCOPES.values() for rule in rules)
     assert result.err.count("hint: ") == 1
 
 

@@ -16,7 +16,7 @@ from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.dns import configuration, corefile, forwarding, manual_commands
-from meshkit.services.exports import verification
+from meshkit.services.exports import export_installation
 
 CACHE = """\
 cluster.local:53 {
@@ -60,7 +60,7 @@ class Lookups:
 def lookups(world, monkeypatch):
     found = Lookups(world.clock)
     monkeypatch.setattr(forwarding, "find_failure", lambda _, dc: found.look_up(dc.name))
-    monkeypatch.setattr(verification, "_call", lambda _, place, __: found.look_up(place.datacenter))
+    monkeypatch.setattr(export_installation, "_call", lambda _, place, __: found.look_up(place.datacenter))
     return found
 
 

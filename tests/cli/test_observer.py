@@ -7,8 +7,8 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.observer_protocol import NAME, NAMESPACE, TEAM
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.services.exports.manifests import create_object
-from meshkit.services.observer.credentials import SECRET
+from meshkit.services.exports.export_objects import create_object
+from meshkit.services.observer.observer_installation import SECRET
 
 DEPLOYMENT = Ref("Deployment", NAME, NAMESPACE)
 

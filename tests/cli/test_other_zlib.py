@@ -13,7 +13,7 @@ from meshkit.mesh.federation import runner
 from meshkit.mesh.keeper.keeper_program import KEEPER, get_archive_name
 from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.services.exports import workloads
+from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
 from meshkit.services.expose.pod.proxy_names import PROGRAM_MAP
 
@@ -41,7 +41,7 @@ def aks(world, run):
 
 
 def change_zlib(monkeypatch):
-    programs = (AGENT, KEEPER, proxy_objects.PROGRAM, workloads.PROGRAM)
+    programs = (AGENT, KEEPER, proxy_objects.PROGRAM, export_objects.PROGRAM)
     stored = {program: program.binary_data for program in programs}
     monkeypatch.setattr(zip_archives, "LEVEL", 1)
     for program in programs:

@@ -11,7 +11,7 @@ from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.routed_services import PODS_LABEL
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.planning.objects import LAST_APPLIED
+from meshkit.services.expose.planning.exposure_objects import LAST_APPLIED
 
 EXPOSE = "expose eks/shop/backend --to aks/web"
 IMPORT = Ref("Service", "backend", "web")

@@ -12,8 +12,8 @@ from meshkit.api.traces import federated
 from meshkit.base.errors import ForbiddenError
 from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose as diagnose_sidecars
-from meshkit.services.expose.requests import reader
-from meshkit.services.expose.requests.model import Record, RecordedRequest
+from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests.recorded_requests import Record, RecordedRequest
 
 shop = test_trace_exposures.shop
 GOOD = {"at": 0, "key": KEY, "source": "aks", "destination": "eks", "outcome": "ok", "method": "GET", "path": "/"}
@@ -28,7 +28,7 @@ def diagnose(shop, monkeypatch):
         bad = RecordedRequest(**GOOD | {"outcome": "failed", "stage": "application"} | fields)
         good = RecordedRequest(**GOOD, pod="web-1", caller="cart-1")
         record = Record((*(replace(bad, age_s=age) for age in range(number)), *[good] * (TOTAL - number)))
-        monkeypatch.setattr(reader, "read", lambda *_, **__: record)
+        monkeypatch.setattr(record_reader, "read", lambda *_, **__: record)
         failed = 0 if bad.outcome == "slow" else number
         outcomes = {"requests": TOTAL, "failed": failed, "unanswered": 0, "slow": number - failed, "period_s": 22}
         shop.status["outcomes"] = {KEY: outcomes | {"by_callers": failed if bad.stage == "caller" else 0}}

@@ -10,8 +10,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.services.exports import definitions, removal
-from meshkit.services.exports.preflight import GKE_IMPORTS
+from meshkit.services.exports import export_objects, export_removal
+from meshkit.services.exports.export_installation import GKE_IMPORTS
 from meshkit.services.expose import isolation_outcomes
 from meshkit.services.expose.pod.proxy_names import NO_PODS, RULES
 
@@ -146,7 +146,7 @@ def test_list_shows_who_may_call_too(on, run, monkeypatch):
 
 def test_other_controller_is_refused_before_any_change(off, run):
     eks = off.clusters["eks"]
-    rule = {"apiGroups": [definitions.GROUP], "resources": ["*"], "verbs": ["create"]}
+    rule = {"apiGroups": [export_objects.GROUP], "resources": ["*"], "verbs": ["create"]}
     subject = {"kind": "ServiceAccount", "namespace": "other", "name": "agent"}
     eks.put({"kind": "ClusterRole", "metadata": {"name": "other"}, "rules": [rule]})
     eks.put(
@@ -158,13 +158,15 @@ def test_other_controller_is_refused_before_any_change(off, run):
 
 def test_existing_definitions_stay_but_their_imports_are_refused(off, run):
     eks = off.clusters["eks"]
-    before = [eks.put(each | {"metadata": {"name": each["metadata"]["name"]}}) for each in definitions.create_all()]
+    before = [
+        eks.put(each | {"metadata": {"name": each["metadata"]["name"]}}) for each in export_objects.create_definitions()
+    ]
     eks.put({"kind": "ServiceImport", "metadata": {"name": "old", "namespace": "shop"}})
     assert "ServiceImport shop/old" in run("federate --service-exports", 2).err
     eks.remove(Ref("ServiceImport", "old", "shop"))
     run("federate --service-exports")
     run("destroy --yes")
-    assert list(map(eks.find, definitions.REFS.values())) == before
+    assert list(map(eks.find, export_objects.DEFINITIONS.values())) == before
 
 
 def test_gke_keeps_its_zone(off, run):
@@ -236,7 +238,7 @@ def test_interrupted_removal_is_finished_after_other_commands(on, run, monkeypat
         raise MeshkitError("interrupted")
 
     with monkeypatch.context() as patch:
-        patch.setattr(removal, "remove", fail)
+        patch.setattr(export_removal, "remove", fail)
         run("federate --no-service-exports --yes", 1)
     run("expose eks/shop/backend --to aks/web")
     run("federate --yes")

@@ -30,7 +30,7 @@ from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
 from meshkit.services.expose.pod.status_page import MISSING
 

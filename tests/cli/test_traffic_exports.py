@@ -5,9 +5,9 @@ import pytest
 from fakes.exports import FakeExports
 from fakes.recorded_requests import create_failing_pod
 from meshkit.mesh.federation import runner
-from meshkit.services.exports import reader as exports_reader
-from meshkit.services.expose.requests import reader
-from meshkit.services.expose.requests.model import Record
+from meshkit.services.exports import export_reader
+from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests.recorded_requests import Record
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +20,7 @@ def exports(world, meshkit):
 
 def test_export_has_requests(meshkit, exports, monkeypatch):
     exports.export("eks")
-    monkeypatch.setattr(reader, "read", lambda *_, **__: Record(create_failing_pod(key="backend_shop.80")))
+    monkeypatch.setattr(record_reader, "read", lambda *_, **__: Record(create_failing_pod(key="backend_shop.80")))
     for name in ("shop/backend", "backend_shop"):
         assert meshkit("traffic", name, "--requests").out.startswith("shop/backend, last 5 min: 41 of about 121")
 
@@ -36,6 +36,6 @@ def test_unread_exports_are_not_reported_as_absent(world, meshkit):
 def test_named_exposure_needs_no_exports(meshkit, monkeypatch):
     assert meshkit("expose", "eks/shop/backend", "--to", "aks/web").code == 0
     assert "did you mean shop/backend?" in meshkit("traffic", "shop/backnd", "--requests").err
-    monkeypatch.setattr(exports_reader, "read", lambda *_: pytest.fail("the command read the exports"))
+    monkeypatch.setattr(export_reader, "read", lambda *_: pytest.fail("the command read the exports"))
     assert meshkit("traffic", "shop/backend").code == 0
     assert meshkit("traffic", "shop/backend", "--requests").code == 0

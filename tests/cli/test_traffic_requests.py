@@ -9,8 +9,8 @@ from fakes.proxies import FakeProxies
 from fakes.recorded_requests import ODD_PATH, create_failing_pod, create_request
 from meshkit.base.errors import UnreachableError
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.requests import reader
-from meshkit.services.expose.requests.model import Record
+from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests.recorded_requests import Record
 
 COMMAND = ("traffic", "shop/backend", "--requests")
 LOST = {"aks/web/proxy-1": UnreachableError("timed out", "check your VPN")}
@@ -34,7 +34,7 @@ def records(monkeypatch):
             raise KeyboardInterrupt
         return results.pop(0)
 
-    monkeypatch.setattr(reader, "read", read)
+    monkeypatch.setattr(record_reader, "read", read)
     return results
 
 

@@ -40,7 +40,7 @@ DOCUMENTS = {
     "deploy status": "deploy/outcomes.py:ReleaseStatus",
     "discover": "report/discovery_output.py",
     "dns status": "cli/dns.py:keys",
-    "expose": "cli/expose.py services/expose/verification.py:Answer",
+    "expose": "cli/expose.py services/expose/exposure_verification.py:Answer",
     "expose list": "api/operation_results.py:ExposedService",
     "expose proxies": "api/operation_results.py:NamespaceProxies",
     "failover list": "base/model/federation_state.py:ServiceFailover",

@@ -13,9 +13,9 @@ from typing import Any
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs.pod_program import LOADER
-from meshkit.diagnosis.capture.live.container import PROGRAM
-from meshkit.diagnosis.capture.packet import Packet
-from meshkit.diagnosis.capture.pod import wire
+from meshkit.diagnosis.capture.capture_container import PROGRAM
+from meshkit.diagnosis.capture.pod import captured_packets
+from meshkit.diagnosis.capture.pod.captured_packets import Packet
 
 MOMENT_S, MAX_S = 0.01, 60.0
 """``MOMENT_S`` is the interval between empty chunks, in seconds.
@@ -28,12 +28,12 @@ Fetch = Callable[[], Iterator[bytes]]
 
 def packet(one: Packet) -> bytes:
     """Return a packet as the program sends it."""
-    return wire.pack_packet(one, len(one.data))
+    return captured_packets.pack_packet(one, len(one.data))
 
 
 def counts(lost: int = 0) -> bytes:
     """Return the program's message about dropped packets."""
-    return wire.pack_message(lost=lost)
+    return captured_packets.pack_message(lost=lost)
 
 
 @dataclass
@@ -84,11 +84,11 @@ class _Program:
         self._told = threading.Event()
 
     def send(self, data: bytes) -> None:
-        if data == wire.STOP:
+        if data == captured_packets.STOP:
             self._told.set()
             self._captures.stopped.append(self._pod)
         else:
-            assert data in (wire.HEARTBEAT, PROGRAM.archive)
+            assert data in (captured_packets.HEARTBEAT, PROGRAM.archive)
 
     def chunks(self, until: float) -> Iterator[bytes]:
         del until
@@ -103,4 +103,4 @@ class _Program:
         deadline = monotonic() + MAX_S
         while not self._told.wait(MOMENT_S) and monotonic() < deadline:
             yield b""
-        yield wire.pack_message(lost=self._captures.lost, ended=True)
+        yield captured_packets.pack_message(lost=self._captures.lost, ended=True)

@@ -11,15 +11,15 @@ from meshkit.base.pod.log import StatusError
 from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.services.exports.pod import documents
-from meshkit.services.exports.pod.inventory import WATCHES
-from meshkit.services.exports.pod.reconciler import Reconciler
-from meshkit.services.expose.planning.sites import POLICY_ENTRIES, Site
+from meshkit.services.exports.pod import export_documents
+from meshkit.services.exports.pod.export_reconciler import Reconciler
+from meshkit.services.exports.pod.watched_objects import WATCHES
+from meshkit.services.expose.planning.site_configs import POLICY_ENTRIES, Site
 from meshkit.services.expose.pod.proxy_names import PROXY
 
 SITE = Site("aks", SHARED_NAMESPACE, "consul", "consul:8501", "gateway", 443, scrapers=(), options={POLICY_ENTRIES: 24})
 HTTP = {"name": "http", "port": 80, "appProtocol": "http"}
-STATE = Ref("ConfigMap", documents.PEERS, SHARED_NAMESPACE)
+STATE = Ref("ConfigMap", export_documents.PEERS, SHARED_NAMESPACE)
 CONFIG = Ref("ConfigMap", PROXY, SHARED_NAMESPACE)
 
 

@@ -1,6 +1,6 @@
 """Create the requests that proxies have recorded."""
 
-from meshkit.services.expose.requests.model import RecordedRequest
+from meshkit.services.expose.requests.recorded_requests import RecordedRequest
 
 ODD_PATH = '/[bold]x[/]<img src="x">\x1b[2J\n\u202e'
 USUAL = {

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from diagnosis.capture.traffic import TRUST, Wire, tls
-from meshkit.diagnosis.capture.packet import Packet
-from meshkit.diagnosis.capture.session import CaptureSession, Losses, Result
+from meshkit.diagnosis.capture.capture_session import CaptureSession, Losses, Result
+from meshkit.diagnosis.capture.pod.captured_packets import Packet
 
 NAMES = {"10.0.0.1": "consul-mesh-gateway-0", "10.0.0.2": "gateway of eks"}
 HOSTILE = "evil\x1b[31m\nname.example"

@@ -6,7 +6,7 @@ import io
 import json
 from collections.abc import Callable
 
-from meshkit.diagnosis.capture.session import Result
+from meshkit.diagnosis.capture.capture_session import Result
 from meshkit.report import capture_output
 from report.captures import HOSTILE, result
 

@@ -11,7 +11,7 @@ from datapath.mesh import CALLER, Mesh
 from meshkit.base.errors import UnreachableError
 from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.probes.pod import agent_config, mesh_certificate
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import cached_values
 from meshkit.services.expose.pod.consul_tasks import ConsulReader
 from meshkit.services.expose.pod.proxy_agent import Agent, ProxyTask

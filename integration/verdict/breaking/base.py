@@ -10,7 +10,7 @@ from federation.mesh import wait_for
 from verdict.shop import SERVICES
 
 from meshkit.base.model.exposure import Place
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 
 PROXY = "meshkit-proxy"
 DEPLOYMENT = f"deployment/{PROXY}"

@@ -32,9 +32,9 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.datacenter_values import get_probe_images
 from meshkit.mesh.federation.install import charts
 from meshkit.mesh.federation.install.workloads import wait_until_ready
-from meshkit.services.expose import exposures
+from meshkit.services.expose import desired_exposures
 from meshkit.services.expose.pod.proxy_names import PROXY
-from meshkit.services.expose.steering import Steering
+from meshkit.services.expose.traffic_rules import Steering
 
 TASK = "application"
 CHART = "digits"
@@ -172,7 +172,7 @@ def _delete_exposure(caller: Caller, context: Context, places: set[Place]) -> No
             is_exposed = True
         elif used := places & {*each.servers, *each.callers}:
             place = min(used)
-            label = exposures.get_label(context.federation, each)
+            label = desired_exposures.get_label(context.federation, each)
             option = f"--to {place}" if place in each.callers else f"--from {place.datacenter}"
             raise MeshkitError(
                 f"can't remove the demo application: the exposure {label} uses the namespace {place}",

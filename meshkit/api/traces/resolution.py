@@ -40,7 +40,7 @@ def resolve(
         return
 
     from meshkit.api.traces import federated
-    from meshkit.services.observer import teams
+    from meshkit.services.observer import team_visibility
 
     federation, state = found
     if arguments.has_workload and not federated.is_carried(caller, federation, state, arguments):
@@ -53,7 +53,7 @@ def resolve(
     with denials.explain(), caller.connect(federation, state) as context:
         path = federated.resolve(context, arguments)
         if isinstance(path, ExposurePath):
-            teams.select_visible(context, [path.ports[0].exposure])  # refuses another team's Service
+            team_visibility.select_visible(context, [path.ports[0].exposure])  # refuses another team's Service
         yield path
 
 

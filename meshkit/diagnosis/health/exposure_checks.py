@@ -15,7 +15,7 @@ from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.health_check import Check
-from meshkit.services.exports.pod.documents import State
+from meshkit.services.exports.pod.export_documents import State
 
 CATEGORY = "exposures"
 DEEP = "list the causes and their fixes: meshkit check --deep"

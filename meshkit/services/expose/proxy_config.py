@@ -1,22 +1,52 @@
-"""Derive the places of proxies and their configurations from a federation."""
+"""Derive the places of proxies and their configurations from a federation, and read what the clusters have stored.
+
+Each namespace that serves or calls an exposure is a place with proxies. meshkit derives their configuration from the
+exposures and the site. For the shared proxies of ServiceExports, it derives only the settings of their controller,
+which then writes the configuration. All these documents are JSON in ConfigMaps.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import json
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from meshkit.base.config import proxy_settings
-from meshkit.base.kubernetes import get_value
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import documents
-from meshkit.services.expose.planning import caller_rules, configs
-from meshkit.services.expose.planning.sites import ENDPOINT_RANGES, POLICY_ENTRIES, ControllerSettings, Site
-from meshkit.services.expose.pod.proxy_names import PROXY
+from meshkit.mesh.federation.state.state_files import DAMAGE
+from meshkit.services.expose.planning import caller_rules, site_configs
+from meshkit.services.expose.planning.site_configs import ENDPOINT_RANGES, POLICY_ENTRIES, ControllerSettings, Site
+from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY
 from meshkit.services.expose.pod.proxy_view import Json
+
+T = TypeVar("T")
+
+
+def read_document(context: Context, dc: Datacenter, name: str, parse: Callable[..., T]) -> tuple[T, str]:
+    """Return ``parse(**document)`` and the ConfigMap's resourceVersion, which is empty if it doesn't exist."""
+    found = context.kube[dc.name].get(Ref("ConfigMap", name, dc.namespace))
+    formats.PROXIES.check_object(found, "ConfigMap", dc.name)
+    try:
+        return (
+            (parse(**json.loads(found["data"][CONFIG_KEY])), found["metadata"]["resourceVersion"])
+            if found
+            else (parse(), "")
+        )
+    except DAMAGE as error:
+        hint = (
+            f"delete it, so that meshkit writes it again: {kubectl(dc.context, dc.namespace)} delete configmap {name}"
+        )
+        raise MeshkitError(f"ConfigMap {name} is damaged", hint=hint, scope=dc.name) from error
+
 
 MONITORING_NAMESPACES = ("monitoring",)
 """The default of monitoring.namespaces in the mesh probe's chart."""
@@ -34,7 +64,7 @@ def find_places(exposed: Iterable[Exposure], datacenter: str = "") -> list[Place
 
 def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
     """Return the configuration of a namespace's own proxies."""
-    return configs.create_config(describe_site(federation, dc, place), federation.exposures)
+    return site_configs.create_config(describe_site(federation, dc, place), federation.exposures)
 
 
 def describe_site(federation: Federation, dc: Datacenter, place: Place) -> Site:
@@ -82,7 +112,7 @@ def read_config(context: Context, place: Place) -> Json:
     own = create_config(context.federation, dc, place)
     if not context.federation.is_shared(place):
         return own
-    return documents.read(context, replace(dc, namespace=place.namespace), PROXY, dict)[0] or own
+    return read_document(context, replace(dc, namespace=place.namespace), PROXY, dict)[0] or own
 
 
 def get_limits(settings: ProxySettings) -> dict[str, int]:

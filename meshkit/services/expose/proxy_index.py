@@ -14,13 +14,15 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.pod.expected_exposures import IMPORTS_KEY, INDEX
-from meshkit.services.expose import documents
-from meshkit.services.expose.planning.objects import create_document
+from meshkit.services.expose import proxy_config
+from meshkit.services.expose.planning.exposure_objects import create_document
 
 
 def read(context: Context, dc: Datacenter) -> list[Place]:
     """Return the namespaces that may have proxies."""
-    return documents.read(context, dc, INDEX, lambda namespaces=(): [Place(dc.name, name) for name in namespaces])[0]
+    return proxy_config.read_document(
+        context, dc, INDEX, lambda namespaces=(): [Place(dc.name, name) for name in namespaces]
+    )[0]
 
 
 def write(context: Context, dc: Datacenter, places: Iterable[Place]) -> None:

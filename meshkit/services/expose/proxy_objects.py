@@ -1,4 +1,11 @@
-"""Create the Kubernetes objects of a namespace's proxies."""
+"""Create the Kubernetes objects of a namespace's proxies.
+
+A proxy's pod has an Envoy and the agent, which share Envoy's files in memory. An init container writes the first files.
+The agent's program comes from a ConfigMap, so the pod needs no image of its own. Only the agent's container gets the
+token of the ServiceAccount.
+
+The pod template contains no exposure. The agent watches its configuration, so changed exposures restart no pod.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +20,26 @@ from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.pod.pod_kubernetes import ACCOUNT
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.pod_program import RUNTIME, Program
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation import datacenter_values
-from meshkit.services.expose import proxy_account, proxy_config
-from meshkit.services.expose.planning.objects import create_document, create_import, create_object, create_policy
-from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
+from meshkit.services.expose import proxy_config
+from meshkit.services.expose.planning.exposure_objects import (
+    create_document,
+    create_import,
+    create_object,
+    create_policy,
+)
+from meshkit.services.expose.planning.site_configs import CONTROLLER_SETTINGS
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.proxy_names import (
     AGENT_PORT,
     ALIVE_PORT,
+    CACHE,
     CONTROL_CONTAINER,
     GREETING_FILES,
     MEMORY_VARIABLE,
@@ -34,10 +48,50 @@ from meshkit.services.expose.pod.proxy_names import (
     POD_LABELS,
     PROGRAM_MAP,
     PROXY,
+    RULES,
     SHARED_VARIABLE,
     UID_VARIABLE,
     VERSION,
 )
+
+TOKEN_S = 600
+"""The shortest lifetime that Kubernetes allows. A re-created account invalidates the token until its renewal."""
+
+NAMESPACE_FILE = {"path": "namespace", "fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.namespace"}}
+ACCOUNT_VOLUME: Manifest = {
+    "name": "account",
+    "projected": {
+        "sources": [
+            {"serviceAccountToken": {"path": "token", "expirationSeconds": TOKEN_S}},
+            {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
+            {"downwardAPI": {"items": [NAMESPACE_FILE]}},
+        ]
+    },
+}
+ACCOUNT_MOUNT: Manifest = {"name": "account", "mountPath": ACCOUNT, "readOnly": True}
+
+
+def _create_role_rules() -> list[Manifest]:
+    """Return the rules of the Role. Users can grant only their own verbs, and exposer.yaml has patch but not update."""
+    return [
+        {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]},
+        {"apiGroups": [""], "resources": ["services"], "verbs": ["list"]},
+        {
+            "apiGroups": [""],
+            "resources": ["configmaps", "secrets"],
+            "resourceNames": [PROXY, RULES],
+            "verbs": ["list", "watch"],
+        },
+        {"apiGroups": [""], "resources": ["secrets"], "resourceNames": [CACHE], "verbs": ["get", "patch"]},
+        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [PROGRAM_MAP], "verbs": ["get"]},
+        {
+            "apiGroups": ["networking.k8s.io"],
+            "resources": ["networkpolicies"],
+            "resourceNames": [PROXY],
+            "verbs": ["get"],
+        },
+    ]
+
 
 GRACE_S = 120
 SETTINGS = "meshkit.dev/settings"
@@ -104,7 +158,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
         document = create_document(PROXY, place.namespace, proxy_config.create_config(federation, dc, place))
         yield create_policy(proxy_config.describe_site(federation, dc, place), called)
     yield create("ServiceAccount")
-    yield create("Role", rules=proxy_account.create_rules())
+    yield create("Role", rules=_create_role_rules())
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
     yield create(
         "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
@@ -182,7 +236,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
             PROGRAM.create_volume(PROGRAM_MAP),
             # The files of 1,000 ports take 20 to 60 MiB. They count against the memory limit of the agent.
             {"name": "envoy", "emptyDir": {"medium": "Memory"}},
-            proxy_account.VOLUME,
+            ACCOUNT_VOLUME,
         ],
         **create_placement(probe, dc, selector, choose_user(settings.place.namespace)),
     )
@@ -247,7 +301,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
     )
     yield create_python(
         CONTROL_CONTAINER,
-        volumeMounts=[*mounts, proxy_account.MOUNT],
+        volumeMounts=[*mounts, ACCOUNT_MOUNT],
         ports=[{"name": "metrics", "containerPort": AGENT_PORT}],
         readinessProbe={"httpGet": {"path": "/ready", "port": AGENT_PORT}, "periodSeconds": 1, "timeoutSeconds": 5},
     )

@@ -1,23 +1,32 @@
-"""Read the pages of the proxies' agents through port forwards."""
+"""Read the pages of the proxies' agents, and derive the states of exposures from them.
+
+Commands reach an agent through a port forward to its pod. With many namespaces, the cluster's mesh probe collects the
+statuses instead, which saves a port forward for each pod.
+
+Each proxy reports only its own view. So a datacenter counts as ready only if the proxies of all callers report that,
+and the pods that serving proxies avoid are merged from all their reports.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import cast
 from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.kubernetes import is_ready
+from meshkit.base.kubernetes import Manifest, get_name, get_value, is_ready
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
 from meshkit.mesh.federation.context import Context
+from meshkit.probes.control import agent_reader
 from meshkit.services.expose.pod import proxy_names
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, NO_APPLICATION, READY, UNKNOWN
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, NO_APPLICATION, READY, SELECTOR, UNKNOWN
 from meshkit.services.expose.pod.proxy_view import Json
-from meshkit.services.expose.pod.status_page import REQUIRED_KEYS, DestinationStatus, ProxyStatus
+from meshkit.services.expose.pod.status_page import REQUIRED_KEYS, AvoidedPod, DestinationStatus, ProxyStatus
 
 TIMEOUT_S = 10.0
 
@@ -122,3 +131,64 @@ def send_request(context: Context, place: Place, key: str, path: str = "/") -> J
     if not pods:
         raise UnreachableError("no proxy is ready", scope=str(place))
     return read_page(context, place, pods[0], f"/request?{urlencode({'key': key, 'path': path})}")
+
+
+MIN_NAMESPACES = 3
+PODS_PER_REQUEST = 40
+COLLECT_S = 4.0
+
+
+def collect_statuses(context: Context, places: Iterable[Place], datacenter: str) -> dict[str, ProxyStatus]:
+    """Return statuses of the ready proxies in one of the places' datacenters, by the UID of their pod.
+
+    A missing pod proves nothing, so read it directly. The mesh probe may be down or blocked, and the programs of 0.3.0
+    lack these pages.
+    """
+    namespaces = [
+        each.namespace for each in places if each.datacenter == datacenter and not context.federation.is_shared(each)
+    ]
+    if len(namespaces) < MIN_NAMESPACES:
+        return {}
+    found, _ = call_all(
+        {datacenter: partial(_collect, context, context.get_cluster(datacenter), namespaces)}, COLLECT_S
+    )
+    return dict(found.get(datacenter, {}))
+
+
+def _collect(context: Context, dc: Datacenter, namespaces: Sequence[str]) -> dict[str, ProxyStatus]:
+    agent, pods = call_together(
+        partial(agent_reader.find_agent_pod, context, dc), partial(_list_ready_pods, context, dc, namespaces)
+    )
+    pairs = [(get_value(pod, "metadata.uid"), get_value(pod, "status.podIP")) for pod in pods]
+    pages: dict[str, Json] = {}
+    for start in range(0, len(pairs), PODS_PER_REQUEST):
+        query = urlencode(pairs[start : start + PODS_PER_REQUEST])
+        pages |= agent_reader.read_page(context, dc, f"/proxies?{query}", pod=agent)
+    return {uid: cast("ProxyStatus", page) for uid, page in pages.items() if page.keys() >= REQUIRED_KEYS}
+
+
+def _list_ready_pods(context: Context, dc: Datacenter, namespaces: Sequence[str]) -> list[Manifest]:
+    found, _ = call_all(
+        {each: partial(context.kube[dc.name].list, "Pod", each, selector=SELECTOR) for each in namespaces}
+    )
+    return [pod for pods in found.values() for pod in pods if is_ready(pod)]
+
+
+def merge_avoided_pods(reported: Iterable[AvoidedPod]) -> list[AvoidedPod]:
+    """Return each pod once, with the report of the proxy that has counted the most failures."""
+    by_address = {each["address"]: each for each in sorted(reported, key=lambda each: each["outcomes"]["failed"])}
+    return [by_address[address] for address in sorted(by_address)]
+
+
+def find_avoided_name(avoided: AvoidedPod, pods: Iterable[Manifest]) -> str:
+    """Return the name of the running pod with this address, or an empty string. Finished pods keep old addresses."""
+    running = (pod for pod in pods if get_value(pod, "status.phase") == "Running")
+    return next((get_name(pod) for pod in running if get_value(pod, "status.podIP") == avoided["address"]), "")
+
+
+def describe_avoided_pod(avoided: AvoidedPod, name: str) -> str:
+    """Return the pod, and why the proxies avoid it. Without a name, use the address."""
+    outcomes = avoided["outcomes"]
+    subject = f"pod {name}" if name else f"endpoint {avoided['address']}"
+    outcome = "got no response" if outcomes["unanswered"] == outcomes["failed"] else "failed"
+    return f"{subject}, because {outcomes['failed']} of its {outcomes['requests']} requests {outcome}"

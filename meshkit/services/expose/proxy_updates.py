@@ -1,24 +1,111 @@
-"""Compare the objects of one namespace's proxies with the desired state, and update them."""
+"""Compare the objects of one namespace's proxies with the desired state, and update them.
+
+Plans and updates use the same list of changes. meshkit writes only the objects that differ, and refuses to overwrite an
+object of the user.
+
+Services that the proxies no longer serve need a decision. meshkit deletes its imported Services, and lets the routed
+Services of charts select their pods again. An imported Service that the user has taken back only loses meshkit's
+labels.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
 from typing import Literal
 
 from meshkit.base.errors import UsageError
-from meshkit.base.kubernetes import get_name, get_value, parse_version
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import MANAGED, get_labels, get_name, get_value, parse_version
 from meshkit.base.model.changes import Change
-from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.exposure import PROXY_LABELS, Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.admitted_workloads import is_admitted_as
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.deploy import routed_services
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import credentials, leftover_services, member_records, proxy_objects
-from meshkit.services.expose.planning.objects import create_object, is_current, is_own, is_own_service
-from meshkit.services.expose.planning.services import is_headless
-from meshkit.services.expose.pod.proxy_names import CACHE, PROXY
+from meshkit.services.expose import headless_members, proxy_credentials, proxy_objects
+from meshkit.services.expose.planning.exposure_objects import create_object, is_current, is_own, is_own_service
+from meshkit.services.expose.planning.service_specs import is_headless
+from meshkit.services.expose.pod.proxy_names import CACHE, IMPORT_LABEL, MEMBER_LABEL, PROXY
 from meshkit.services.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE
+
+TAKEN_BACK = "stays without meshkit's labels, because you have replaced the imported Service"
+RESTORED = "selects the pods of its release again"
+
+
+@dataclass(frozen=True)
+class ServiceChange:
+    """A merge patch for a Service, or its deletion if ``patch`` is None."""
+
+    place: Place
+    service: Manifest
+    patch: Manifest | None = None
+    why: str = ""
+
+    @property
+    def ref(self) -> Ref:
+        """Return the Service's reference."""
+        return Ref("Service", get_name(self.service), self.place.namespace)
+
+    def describe(self) -> Change:
+        """Return the line of a plan."""
+        what = f"{self.ref} in namespace {self.place.namespace}"
+        return Change("delete" if self.patch is None else "update", what, self.place.datacenter, self.why)
+
+    def apply(self, context: Context) -> None:
+        """Make the change, and report it if the Service stays. Fail if the Service has changed since it was read."""
+        kube = context.kube[self.place.datacenter]
+        version = self.service["metadata"]["resourceVersion"]
+        if self.patch is None:
+            kube.delete(self.ref, version=version)
+            return
+        metadata = self.patch.get("metadata", {}) | {"resourceVersion": version}
+        kube.patch(self.ref, self.patch | {"metadata": metadata})
+        context.observe(Note(f"{self.ref} {self.why}", str(self.place)))
+
+
+def plan_unused_service(place: Place, service: Manifest) -> ServiceChange:
+    """Return the change for an unused Service that has meshkit's labels."""
+    if is_own_service(service):
+        return ServiceChange(place, service)
+    labels = [*PROXY_LABELS, IMPORT_LABEL, MEMBER_LABEL]
+    labels += MANAGED if MANAGED.items() <= get_labels(service).items() else ()
+    patch: Manifest = {"metadata": {"labels": dict.fromkeys(labels)}}
+    if PROXY_LABELS.items() <= (get_value(service, "spec.selector") or {}).items():
+        patch["spec"] = {"selector": dict.fromkeys(PROXY_LABELS)}  # kubectl apply has merged both selectors
+    return ServiceChange(place, service, patch, TAKEN_BACK)
+
+
+def plan_service_removal(context: Context, place: Place) -> list[ServiceChange]:
+    """Return the changes for the removal of a namespace's proxies."""
+    kube = context.kube[place.datacenter]
+    services = {get_name(each): each for each in kube.list("Service", place.namespace)}
+    restored = routed_services.plan_restoration(kube, place.namespace, services)
+    return [
+        *(ServiceChange(place, services[name], patch, RESTORED) for name, patch in restored.items()),
+        *(plan_unused_service(place, each) for name, each in services.items() if is_own(each) and name not in restored),
+    ]
+
+
+def describe_removal(context: Context, places: Collection[Place]) -> list[Change]:
+    """Return the plan for removing the proxies of these namespaces. Their removal reports unreadable namespaces."""
+    found, _ = call_all(
+        {place: partial(plan_service_removal, context, place) for place in places}, cancel=context.clock.cancel
+    )
+    return [each.describe() for place in sorted(found) for each in found[place] if each.ref.name != PROXY]
+
+
+def clear_services(context: Context, place: Place) -> None:
+    """Make the changes of ``plan_service_removal``, and delete the DNS records of headless Services first."""
+    changes = plan_service_removal(context, place)
+    services = {each.ref.name: each.service for each in changes}
+    for ref in headless_members.find_record_refs(context.get_cluster(place.datacenter), place.namespace, services):
+        context.kube[place.datacenter].delete(ref)
+    call_each(lambda each: each.apply(context), changes, limit=4)
+
 
 ObjectChange = tuple[Literal["create", "update", "delete"], Ref, Manifest]
 
@@ -33,10 +120,10 @@ def compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectCh
     cache = create_object("Secret", CACHE, place.namespace)  # its data belongs to the proxies
     objects = [cache, *proxy_objects.create_objects(context.federation, dc, place)]
     for each in _list_headless(context, place):
-        objects += member_records.create(dc, place.namespace, each, services)
+        objects += headless_members.create_records(dc, place.namespace, each, services)
     wanted = {Ref(each["kind"], each["metadata"]["name"], place.namespace): each for each in objects}
     needed = {*wanted, Ref("Secret", PROXY, place.namespace)}
-    found = _read_objects(kube, {*needed, *member_records.find_refs(dc, place.namespace, services)})
+    found = _read_objects(kube, {*needed, *headless_members.find_record_refs(dc, place.namespace, services)})
     found |= {Ref("Service", name, place.namespace): each for name, each in services.items()}
     _require_own(context, place, {ref: each for ref, each in found.items() if ref in needed})
     if not context.federation.is_shared(place):  # there, the imported Services belong to the controller
@@ -60,7 +147,7 @@ def compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectCh
 def describe(context: Context, place: Place) -> list[Change]:
     """Return the lines of a plan for the results of ``compare``."""
     return [
-        leftover_services.plan_one(place, manifest).describe()
+        plan_unused_service(place, manifest).describe()
         if (action, ref.kind) == ("delete", "Service")
         else Change(action, f"{ref} in namespace {ref.namespace}", place.datacenter)
         for action, ref, manifest in compare(context, context.get_cluster(place.datacenter), place)
@@ -106,7 +193,7 @@ def _apply(context: Context, place: Place, changes: Iterable[ObjectChange]) -> N
     kube = context.kube[place.datacenter]
     for action, ref, manifest in changes:
         if (action, ref.kind) == ("delete", "Service"):
-            leftover_services.plan_one(place, manifest).apply(context)
+            plan_unused_service(place, manifest).apply(context)
         elif action == "delete":
             kube.delete(ref)
         else:
@@ -118,7 +205,7 @@ def install(context: Context, place: Place) -> str:
     dc = context.get_cluster(place.datacenter)
     kube = context.kube[place.datacenter]
     changes = list(compare(context, dc, place))
-    credentials.write_secret(context, place)
+    proxy_credentials.write_secret(context, place)
     _apply(context, place, changes)
     if changes and _list_headless(context, place):  # only now do new members have their addresses
         _apply(context, place, compare(context, dc, place))

@@ -1,6 +1,11 @@
-"""Store which datacenters are drained, and the weights of services.
+"""Drain datacenters and shift the weights of services.
 
-Each cluster has a copy, and the newest one applies. So rules can change without the primary and without its lease.
+The rules list the drained datacenters, the weights and the shares of rollouts. Each cluster has a copy, and the newest
+one applies. So rules can change without the primary and without its lease. Each namespace's proxies get only the rules
+for their own services.
+
+``Steering`` turns a command into steps, which store new rules and wait until the proxies use them. A drain also waits
+for the open requests.
 """
 
 from __future__ import annotations
@@ -9,17 +14,21 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
-from meshkit.base.errors import ConflictError, MeshkitError
+from meshkit.base.errors import ConflictError, MeshkitError, UsageError
+from meshkit.base.events import Note
 from meshkit.base.files import formats
-from meshkit.base.model.exposure import Place
+from meshkit.base.model.changes import Change
+from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import shared_state
-from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import documents, namespaces, proxy_config
-from meshkit.services.expose.planning.objects import create_document
-from meshkit.services.expose.pod.proxy_names import ALL, EXPORT_SEPARATOR, RULES
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.probes.control import recorded_changes
+from meshkit.services.expose import desired_exposures, proxy_config, proxy_namespaces, proxy_status
+from meshkit.services.expose.planning.exposure_objects import create_document
+from meshkit.services.expose.pod.proxy_names import ALL, DRAINED, EXPORT_SEPARATOR, NO_PODS, READY, RULES
 
 
 @dataclass(frozen=True)
@@ -77,7 +86,7 @@ class Copies:
 
 def read(context: Context) -> Copies:
     """Read all copies. Raise MeshkitError if no cluster can be read."""
-    calls = {dc.name: partial(documents.read, context, dc, RULES, Rules) for dc in context.clusters}
+    calls = {dc.name: partial(proxy_config.read_document, context, dc, RULES, Rules) for dc in context.clusters}
     found, errors = call_all(calls, shared_state.TIMEOUT_S)
     fatal = {name: error for name, error in errors.items() if not found or isinstance(error, formats.NewerVersionError)}
     context.raise_errors(fatal, len(calls))
@@ -91,7 +100,7 @@ def write(context: Context, copies: Copies, rules: Rules, required: Collection[P
     before = replace(copies.newest, version=rules.version)
     changed = [place for place in errors if _select(context, before, place) != _select(context, rules, place)]
     raced = [place for place, error in errors.items() if isinstance(error, ConflictError)]
-    namespaces.report(context, errors, {*required, *changed, *raced})
+    proxy_namespaces.report(context, errors, {*required, *changed, *raced})
     return rules
 
 
@@ -116,18 +125,20 @@ def store(context: Context, copies: Copies, rules: Rules) -> Rules:
     return rules
 
 
-def pass_on(context: Context, copies: Copies, rules: Rules) -> namespaces.Errors:
+def pass_on(context: Context, copies: Copies, rules: Rules) -> proxy_namespaces.Errors:
     """Give the proxies of the reachable clusters their rules, unless they have newer ones. Return the errors."""
 
     def update(place: Place) -> None:
         dc = context.get_cluster(place.datacenter)
         own = _select(context, rules, place)
-        before, version = documents.read(context, replace(dc, namespace=place.namespace), RULES, Rules)
+        before, version = proxy_config.read_document(context, replace(dc, namespace=place.namespace), RULES, Rules)
         if not version or (before != own and before.version <= own.version):
             _replace(context.kube[dc.name], create_document(RULES, place.namespace, asdict(own)), version)
 
     places = proxy_config.find_places(context.federation.all_exposures)
-    return namespaces.try_each(context, update, [place for place in places if place.datacenter in copies.found])[1]
+    return proxy_namespaces.try_each(context, update, [place for place in places if place.datacenter in copies.found])[
+        1
+    ]
 
 
 def _select(context: Context, rules: Rules, place: Place) -> Rules:
@@ -150,3 +161,199 @@ def _replace(kube: Kube, manifest: Manifest, version: str) -> None:
         kube.patch(ref, {"metadata": {"resourceVersion": version}, "data": manifest["data"]})
     else:
         kube.create(manifest)
+
+
+MAX_WEIGHT = 10_000
+
+
+class Steering:
+    """A change of the traffic rules for one service, or for all services of a datacenter."""
+
+    def __init__(self, context: Context, name: str, datacenter: str | None) -> None:
+        self._context = context
+        self._datacenter = "" if datacenter is None else find_datacenter(context, datacenter).name
+        known = (
+            [desired_exposures.find(context.federation, name)]
+            if name or not datacenter
+            else context.federation.services
+        )
+        self._name = known[0].name if name else ALL
+        self._label = partial(desired_exposures.get_label, context.federation)
+        served = [each for each in known if not datacenter or datacenter in each.datacenters]
+        self._exposed = [each for each in served if not each.headless]
+        # The rule for a whole datacenter also applies to later exports, so the shared proxies always need it.
+        affected = [*self._exposed, *(() if name else context.federation.controllers)]
+        if fixed := ", ".join(self._label(each) for each in served if each.headless):
+            text = f"drains and weights don't apply to {fixed}, because a member's name leads only to that member"
+            if not affected:
+                raise UsageError(text, "move the clients with the database's own tools")
+            context.observe(Note(text))
+        if not affected:
+            raise UsageError(
+                f"{datacenter} doesn't serve {name or 'any exposed Service'}", "list the exposures: meshkit expose list"
+            )
+        self._copies = read(context)
+        self._rules = self._copies.newest
+        places = [place for place in proxy_config.find_places(affected) if place.datacenter in self._copies.found]
+        self._absent = proxy_namespaces.find_absent(context, places)
+        self._places = [place for place in places if place not in self._absent]
+        proxy_namespaces.warn_of_absent(context, self._absent)
+        for cluster, error in self._copies.errors.items():
+            context.observe(Note(f"keeps its old rules until you run this command again: {error.text}", cluster))
+
+    def drain(self, *, force: bool) -> Sequence[Step[Context]]:
+        """Return the steps that stop new requests and wait for open ones. Refuse to drain the last ready datacenter."""
+        statuses, _ = proxy_status.read_places(self._context, self._places)
+        served = (each for each in split_all(self._exposed) if self._datacenter in each.datacenters)
+        last = dict.fromkeys(self._label(each) for each in served if not force and self._is_last(each, statuses))
+        if last:
+            raise MeshkitError(
+                f"{self._datacenter} is the last healthy datacenter of {', '.join(last)}",
+                hint="add --force to let their requests fail, or check the other datacenters: meshkit expose list",
+            )
+        drained = {
+            **self._rules.drained,
+            self._name: sorted({*self._rules.drained.get(self._name, ()), self._datacenter}),
+        }
+        wait = Change("await", "the end of open requests and TCP connections", self._datacenter)
+        return (
+            self._create_step(
+                f"drain {self._datacenter}",
+                replace(self._rules, drained=drained),
+                f"no new requests go to {self._datacenter}",
+            ),
+            Step(
+                name="requests",
+                result="open requests have ended",
+                plan=lambda _: (wait,),
+                act=self._wait_for_requests,
+                expected_s=1,
+            ),
+        )
+
+    def undrain(self) -> Sequence[Step[Context]]:
+        """Return the step that reverses a drain. If a whole datacenter is drained, its other services stay drained."""
+        drained = {name: [dc for dc in names if dc != self._datacenter] for name, names in self._rules.drained.items()}
+        for name in sorted({*(each.name for each in self._context.federation.services), *self._rules.list_exports()}):
+            if self._name not in (ALL, name) and self._datacenter in self._rules.get_drained(name):
+                drained[name] = sorted([*drained.get(name, ()), self._datacenter])
+        rules = replace(self._rules, drained={name: names for name, names in drained.items() if names})
+        for name in (
+            self._label(each) for each in self._exposed if self._datacenter in rules.shares.get(each.name, ())
+        ):
+            self._context.observe(
+                Note(
+                    f"an unfinished rollout still limits the requests for {name}: meshkit deploy status",
+                    self._datacenter,
+                )
+            )
+        return (self._create_step(f"undrain {self._datacenter}", rules, f"requests can go to {self._datacenter}"),)
+
+    def shift(self, weights: Mapping[str, int]) -> Sequence[Step[Context]]:
+        """Return the step that sets weights. Without weights, requests go to the nearest datacenter."""
+        known = self._exposed[0].datacenters
+        label = self._label(self._exposed[0])
+        for name in weights.keys() - known:
+            raise UsageError(f"{name} doesn't serve {label}", hint=f"use these datacenters: {', '.join(known)}")
+        are_in_range = all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())
+        if weights and not (are_in_range and any(weights.values())):
+            raise UsageError(
+                f"expected weights from 0 to {MAX_WEIGHT}, and one above 0", f"use weights such as {known[0]}=90"
+            )
+        for name in filter(weights.get, self._rules.get_drained(self._name)):
+            self._context.observe(Note(f"gets no requests until you run: meshkit undrain {name} {label}", name))
+        changed = {name: each for name, each in {**self._rules.weights, self._name: dict(weights)}.items() if each}
+        return (
+            self._create_step(
+                f"shift {label}", replace(self._rules, weights=changed), f"requests go to {format_weights(weights)}"
+            ),
+        )
+
+    def _is_last(self, exposure: Exposure, statuses: proxy_status.Statuses) -> bool:
+        server = next(place for place in exposure.servers if place.datacenter == self._datacenter)
+        has_no_proxies = server in self._absent or statuses.get(server) == {}
+        if has_no_proxies or all(place in self._absent for place in exposure.callers):
+            return False  # the drain can't fail a request that would otherwise succeed
+        states = proxy_status.get_states(exposure, statuses)
+        drained = self._rules.get_drained(exposure.name)
+        unusable = (self._datacenter, *drained, *self._rules.shares.get(exposure.name, ()))
+        others = [name for name, state in states.items() if state == READY and name not in unusable]
+        return not others and self._datacenter not in drained and states[self._datacenter] != NO_PODS
+
+    def _create_step(self, command: str, rules: Rules, result: str) -> Step[Context]:
+        names = ", ".join(map(self._label, self._exposed)) or "later exports"
+        change = Change("verify" if rules == self._rules else "update", f"traffic rules of {names}", why=result)
+        return Step(
+            name="rules",
+            result=result,
+            plan=lambda _: (change,),
+            act=lambda context: self._apply(context, rules, command),
+            expected_s=1,
+        )
+
+    def _apply(self, context: Context, rules: Rules, command: str) -> None:
+        version = write(context, self._copies, rules, self._places).version
+        if rules != self._rules:
+            recorded_changes.record_command(context, command)
+
+        def find_drained() -> str:
+            statuses, _ = proxy_status.read_places(context, self._places)
+            states = (
+                (each, *item) for each in self._exposed for item in proxy_status.get_states(each, statuses).items()
+            )
+            old = [
+                name for each, name, state in states if state == DRAINED and name not in rules.get_drained(each.name)
+            ]
+            return f"callers don't use {old[0]} yet" if old else ""
+
+        wait_for_rules(context, self._places, version)
+        if not self._copies.errors:
+            context.wait("rules", "", find_drained, hint="find the cause: meshkit check")
+
+    def _wait_for_requests(self, context: Context) -> None:
+        pending = partial(find_open, context, self._exposed, self._places, self._datacenter)
+        hint = "close the clients' long connections, or wait longer with --timeout. The datacenter stays drained"
+        context.wait("requests", self._datacenter, pending, hint=hint)
+
+
+def wait_for_rules(context: Context, places: Sequence[Place], version: int) -> None:
+    """Wait until the proxies of these namespaces use a version of the rules."""
+
+    def pending() -> str:
+        pages = (
+            each for found in call_each(partial(proxy_status.read_pods, context), places) for each in found.items()
+        )
+        return next(
+            (
+                f"pod {pod} has not applied the rules yet"
+                for pod, page in pages
+                if page["rules"] < version or page["unapplied"]
+            ),
+            "",
+        )
+
+    context.wait("rules", "", pending, hint="find the cause: meshkit check")
+
+
+def find_open(context: Context, exposed: Sequence[Exposure], places: Sequence[Place], datacenter: str) -> str:
+    """Describe the requests that a datacenter has not answered yet, or return an empty string."""
+    keys = [each.get_key(port) for each in exposed for port in each.ports]
+    sent = 0
+    served = 0
+    for place, pages in zip(
+        places, call_each(partial(proxy_status.read_pods, context, ending=True), places), strict=True
+    ):
+        for page in pages.values():
+            sent += sum(page["open"].get(f"to.{key}.{datacenter}", 0) for key in keys)
+            served += sum(page["open"].get(f"app.{key}", 0) for key in keys if place.datacenter == datacenter)
+    return f"{max(sent, served)} requests or TCP connections still open" if sent or served else ""
+
+
+def format_weights(weights: Mapping[str, int]) -> str:
+    """Describe where requests go."""
+    shares = (
+        f"{name} ({weight / sum(weights.values()):.1%})".replace(".0%", "%")
+        for name, weight in weights.items()
+        if weight
+    )
+    return ", ".join(shares) or "the nearest healthy datacenter"

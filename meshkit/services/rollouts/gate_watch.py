@@ -1,9 +1,17 @@
-"""Measure the requests for gates at the serving proxies, so that the distance between clusters doesn't count."""
+"""Watch the gates of a rollout, step by step.
+
+The requests are measured at the serving proxies, so that the distance between clusters doesn't count. The baseline has
+all requests that datacenters served before their upgrade.
+
+The proxies keep some faults of a new release from callers, so that few requests fail: they avoid a failing pod, or
+leave the datacenter. So the watch also asks the proxies for avoided pods and failovers.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -16,10 +24,11 @@ from meshkit.deploy.target import Plan
 from meshkit.deploy.traffic_control import GateError
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.flows import Counts, Flow
-from meshkit.services.expose.meter import Meter, read_sample
-from meshkit.services.expose.pod.proxy_names import SELECTOR
-from meshkit.services.rollouts import blind_spots, gates, hidden_faults
+from meshkit.services.expose.pod.proxy_names import NO_APPLICATION, SELECTOR
+from meshkit.services.expose.pod.status_page import ProxyStatus
+from meshkit.services.expose.traffic_meter import Counts, Flow, Meter, read_sample
+from meshkit.services.rollouts import gates, rollout_warnings
+from meshkit.services.rollouts.gates import Verdict
 
 POLL_S = 0.4
 BASELINE_TASK = "baseline"
@@ -137,13 +146,13 @@ class GateWatch:
             yield self._explain_problem(place.datacenter, error)
         for place, pages in statuses.items():
             for exposure in self._exposures:
-                for verdict in hidden_faults.find_failovers(exposure, place.datacenter, pages.values()):
+                for verdict in find_failovers(exposure, place.datacenter, pages.values()):
                     yield _Result(place.datacenter, exposure.hostname, verdict)
 
     def _find_avoided_pods(self, meters: Mapping[str, Meter]) -> Iterator[_Result]:
         for name, meter in meters.items():
             for exposure in self._exposures:
-                for verdict in hidden_faults.find_avoided_pods(self._context, exposure, name, meter):
+                for verdict in find_avoided_pods(self._context, exposure, name, meter):
                     yield _Result(name, exposure.hostname, verdict)
 
     def _find_open_requests(self, groups: Mapping[str, Sequence[Meter]], seconds: float) -> Iterator[_Result]:
@@ -183,7 +192,7 @@ class GateWatch:
             unit=unit,
             gate_count=self._gate_count,
         )
-        return verdict._replace(text=verdict.text + blind_spots.describe_unchecked(exposure))
+        return verdict._replace(text=verdict.text + rollout_warnings.describe_unchecked(exposure))
 
     def _read(self, meters: Mapping[str, Meter]) -> Mapping[str, MeshkitError]:
         calls = {name: partial(read_sample, self._context, Place(name, self._namespace), "served") for name in meters}
@@ -214,3 +223,31 @@ def _get_flows(meters: Iterable[Meter]) -> list[Flow]:
 
 def _count(flows: Iterable[Flow], service: str, port: int | None = None) -> Counts:
     return sum((flow.window for flow in flows if flow.service == service and port in (None, flow.port)), Counts())
+
+
+AVOIDED = "correct the release, or let its readiness probe fail while a pod can't answer"
+UNREACHABLE = "let the pods listen on the target port at 0.0.0.0, and let NetworkPolicies admit the proxies"
+
+
+def find_avoided_pods(context: Context, exposure: Exposure, datacenter: str, meter: Meter) -> Iterator[Verdict]:
+    """Yield a failure for each port with an avoided pod."""
+    for port in exposure.ports:
+        if avoided := proxy_status.merge_avoided_pods(meter.list_avoided_pods(exposure.get_key(port))):
+            name = ""
+            with suppress(MeshkitError):  # the text then has the address
+                name = proxy_status.find_avoided_name(
+                    avoided[0], context.kube[datacenter].list("Pod", exposure.namespace)
+                )
+            text = f"on port {port.port}, the proxies avoid {proxy_status.describe_avoided_pod(avoided[0], name)}"
+            yield Verdict("failed", text, AVOIDED)
+
+
+def find_failovers(exposure: Exposure, datacenter: str, pages: Iterable[ProxyStatus]) -> Iterator[Verdict]:
+    """Yield a result for each port whose callers have left the datacenter. It is open, because pods can start late."""
+    for page in pages:
+        for port in exposure.ports:
+            reports = page["imports"].get(exposure.get_key(port), {})
+            if proxy_status.get_state(reports, datacenter) == NO_APPLICATION:
+                reason = reports[datacenter]["failure"]
+                text = f"the pods accept no connections on port {port.port} ({reason}), so callers use other clusters"
+                yield Verdict("open", text, UNREACHABLE)

@@ -16,18 +16,11 @@ from meshkit.deploy.routed_services import Routes
 from meshkit.deploy.run import Run
 from meshkit.deploy.target import Plan
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import admission, exposures, proxy_config, verification
-from meshkit.services.rollouts import (
-    blind_spots,
-    exposure_changes,
-    headless_entries,
-    release_exposures,
-    route_warnings,
-    service_owners,
-)
+from meshkit.services.expose import desired_exposures, exposure_verification, proxy_admission, proxy_config
+from meshkit.services.rollouts import mesh_traffic, release_exposures, rollout_warnings
 from meshkit.services.rollouts.gate_watch import GateWatch
-from meshkit.services.rollouts.mesh_link import MeshLink
 from meshkit.services.rollouts.mesh_traffic import MeshTraffic, get_routes
+from meshkit.services.rollouts.release_exposures import MeshLink
 
 
 class GatedTraffic(MeshTraffic):
@@ -51,7 +44,7 @@ class GatedTraffic(MeshTraffic):
         self._entries = []
         self._headless: dict[str, Exposure] = {}
         for entry in release.expose:
-            if found := headless_entries.derive(link, release, entry, self._targets):
+            if found := release_exposures.derive_headless(link, release, entry, self._targets):
                 self._headless[found.name] = link.planned[found.name] = found
                 continue
             self._entries.append(entry)
@@ -61,7 +54,7 @@ class GatedTraffic(MeshTraffic):
         self._new_headless = self._headless.keys() - self._own_headless.keys()
         widened = self._widen()
         if widened.federation != federation:
-            admission.check(widened, proxy_config.find_places([*self._wanted.values(), *self._headless.values()]))
+            proxy_admission.check(widened, proxy_config.find_places([*self._wanted.values(), *self._headless.values()]))
         # A new exposure has no traffic yet, also if its first rollout continues.
         gated = tuple(
             name
@@ -85,11 +78,11 @@ class GatedTraffic(MeshTraffic):
         """Return the exposures that change."""
         lines = [f"stop exposing {each.hostname}" for name, each in self._own.items() if name not in self._wanted]
         for name, each in self._wanted.items():
-            lines += exposure_changes.describe(self._own.get(name), each)
+            lines += release_exposures.describe_changes(self._own.get(name), each)
         own = self._own_headless
         lines += [f"stop exposing {each.hostname}" for name, each in own.items() if name not in self._headless]
         for name, each in self._headless.items():
-            lines += headless_entries.describe_changes(self._link.context, own.get(name), each)
+            lines += release_exposures.describe_headless_changes(self._link.context, own.get(name), each)
         return lines
 
     def list_warnings(self) -> Sequence[str]:
@@ -97,9 +90,9 @@ class GatedTraffic(MeshTraffic):
         lines: list[str] = []
         for entry, exposure in zip(self._entries, self._wanted.values(), strict=True):
             for target in self._targets.values():
-                lines += route_warnings.check_objects(entry.service, target.objects)
+                lines += rollout_warnings.check_objects(entry.service, target.objects)
             if self._strategy.steps:
-                lines += blind_spots.check_ports(exposure, is_protocol_set=bool(entry.protocol))
+                lines += rollout_warnings.check_ports(exposure, is_protocol_set=bool(entry.protocol))
                 lines += self._find_missing_gates(exposure)
         return list(dict.fromkeys(lines))
 
@@ -110,7 +103,7 @@ class GatedTraffic(MeshTraffic):
         if context.federation != self._link.context.federation or (
             self.plan.continued and not self.plan.extent.skipped
         ):
-            call_each(lambda name: service_owners.hand_over(context.kube[name], self._wanted.values()), self._targets)
+            call_each(lambda name: mesh_traffic.hand_over(context.kube[name], self._wanted.values()), self._targets)
             self._link.update(context, [*self._wanted.values(), *self._headless.values()])
             self._open_valves(self._wanted).wait_until_ready(self._targets, needs_pods=False)
         self._valves = self._open_valves(gated)
@@ -156,9 +149,9 @@ class GatedTraffic(MeshTraffic):
         if new := [self._own[name] for name in self._wanted if name not in self.plan.extent.gated]:
             with suppress(DeadlineError):  # the verification reports the reason
                 self._open_valves(self._wanted).wait_until_ready(self._targets)
-            verification.verify(self._link.context, new)
+            exposure_verification.verify(self._link.context, new)
         if new := [each for name, each in self._own_headless.items() if name in self._new_headless]:
-            verification.verify(self._link.context, new)
+            exposure_verification.verify(self._link.context, new)
 
     def _settle(self, context: Context, exposure: Exposure, objects: Mapping[str, Sequence[Manifest]]) -> Exposure:
         if exposure.name not in self._headless:
@@ -171,27 +164,27 @@ class GatedTraffic(MeshTraffic):
         for entry, exposure in zip(self._entries, self._wanted.values(), strict=True):
             if exposure.name in plan.extent.gated:
                 for target in changing:
-                    blind_spots.require_tests(plan.release, entry, exposure, target)
+                    rollout_warnings.require_tests(plan.release, entry, exposure, target)
 
     def _find_missing_gates(self, exposure: Exposure) -> Iterator[str]:
         """Yield a warning for each part of the rollout that lacks a gate or a baseline."""
         changing = [name for wave in self.plan.waves for name in self._find(wave)]
         if exposure.name not in self.plan.extent.gated:
             if any(self._targets[name].site.deployed for name in changing):
-                yield blind_spots.describe_first_exposure(exposure)
+                yield rollout_warnings.describe_first_exposure(exposure)
             return
         if not changing or self.plan.extent.standby:
             return
         current = self._own[exposure.name]
         for name in changing:
             if name in current.datacenters and not self._valves.get_full_share(current, name):
-                label = exposures.get_label(self._link.context.federation, current)
-                yield blind_spots.describe_idle_cluster(name, label)
+                label = desired_exposures.get_label(self._link.context.federation, current)
+                yield rollout_warnings.describe_idle_cluster(name, label)
         unverified = {name for name, each in self._targets.items() if each.site.is_unverified}
         baseline = {*current.datacenters} - unverified - {*self._find(self.plan.waves[0])}
         has_latency = any(each.protocol != "tcp" for each in exposure.ports)
         if has_latency and not baseline and self._strategy.gate.max_latency_s is None:
-            yield blind_spots.describe_missing_baseline(exposure)
+            yield rollout_warnings.describe_missing_baseline(exposure)
 
     def _admit_in_steps(self, run: Run, wave: Sequence[str]) -> None:
         exposed = [self._own[name] for name in self.plan.extent.gated]
@@ -240,7 +233,7 @@ class GatedTraffic(MeshTraffic):
     def _plan_switch(self, plan: Plan) -> Plan:
         """Put the drained and the new clusters into one wave. The others keep the old release."""
         drained = self._valves.rules.drained
-        service = exposures.get_label(self._link.context.federation, self._own[plan.extent.gated[0]])
+        service = desired_exposures.get_label(self._link.context.federation, self._own[plan.extent.gated[0]])
 
         def is_drained(name: str) -> bool:
             return all(self._datacenters[name] in drained.get(exposure, ()) for exposure in plan.extent.gated)
@@ -262,4 +255,4 @@ class GatedTraffic(MeshTraffic):
 
     def _widen(self) -> Context:
         context = release_exposures.widen(self._link.context, self._wanted.values())
-        return headless_entries.widen(context, self._headless.values())
+        return release_exposures.widen_headless(context, self._headless.values())

@@ -3,18 +3,101 @@
 A gate passes as soon as the new release meets limits that the old release raises only as far as its requests verify.
 Otherwise, it collects more requests. It fails only if chance can't explain the difference between the releases, or if
 the new one exceeds a ceiling. Requests that callers have abandoned count as failed.
+
+Confidence bounds tell what a number of requests shows, and Fisher's test tells what chance can explain. A gate is
+evaluated many times, so an early failure needs more certainty than one at its end.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import math
+from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from meshkit.base.model.exposure import ExposedPort
 from meshkit.deploy.strategy import Gate
-from meshkit.services.expose.flows import Counts
-from meshkit.services.rollouts import confidence
-from meshkit.services.rollouts.confidence import Share
+from meshkit.services.expose.traffic_meter import Counts
+
+BOUND_DEVIATIONS = 1.6448536269514722
+"""The true value is below a lower bound in 5% of all samples."""
+
+CERTAIN_DEVIATIONS = 3.0
+MIN_BAD = 5
+"""The certainty and the number of bad requests with which a gate fails before its end. It is evaluated many times."""
+
+FINAL_CHANCE = 0.03
+"""How often chance may stop a rollout of an equal release. All comparisons at the ends of its gates share this."""
+
+EARLY_CHANCE = 0.0001
+"""The same for each comparison before a gate's end."""
+
+
+class Share(NamedTuple):
+    """The number of bad requests of a release, and the number of all."""
+
+    bad: int
+    total: int
+
+
+def get_lowest_share(bad: int, total: int) -> float:
+    """Return the lower confidence bound of a share: Wilson's, with continuity correction (Newcombe, 1998)."""
+    if not bad:
+        return 0.0
+    corrected = bad - 0.5
+    square = BOUND_DEVIATIONS**2
+    spread = BOUND_DEVIATIONS * math.sqrt(corrected * (total - corrected) / total + square / 4)
+    return (corrected + square / 2 - spread) / (total + square)
+
+
+def _get_highest_share(bad: int, total: int) -> float:
+    """Return the upper confidence bound of a share."""
+    return 1 - get_lowest_share(total - bad, total)
+
+
+def get_lowest_quantile(counts: Mapping[float, int], share: float) -> float:
+    """Return the lower confidence bound of a quantile: the value at the lowest rank that chance can give it.
+
+    ``counts`` has the frequency of each value, and must not be empty. A single value is its own bound.
+    """
+    total = sum(counts.values())
+    spread = BOUND_DEVIATIONS * math.sqrt(total * share * (1 - share))
+    skew = (BOUND_DEVIATIONS**2 - 1) * (1 - 2 * share) / 6  # the binomial distribution, by Cornish and Fisher
+    rank = max(1, math.floor(total * share - spread + skew + 0.5))
+    for value in sorted(counts):
+        rank -= counts[value]
+        if rank <= 0:
+            break
+    return value
+
+
+def _is_certain_excess(bad: int, total: int, allowed: float) -> bool:
+    """Return whether chance can't explain the bad requests, by the score test for a proportion."""
+    if bad < MIN_BAD or allowed >= 1:
+        return False
+    return bad - allowed * total > CERTAIN_DEVIATIONS * math.sqrt(total * allowed * (1 - allowed))
+
+
+def get_chance(new: Share, old: Share) -> float:
+    """Return how often equal releases give the new one more of the bad requests, or 1 if its share isn't higher.
+
+    This is Fisher's test for two samples, which also holds for a few requests. A tie counts half (Lancaster's mid-p).
+    """
+    if new.bad * old.total <= old.bad * new.total:
+        return 1.0
+    bad = new.bad + old.bad
+    log_all = _log_ways(new.total + old.total, bad)
+    chance = 0.0
+    for count in range(new.bad, min(bad, new.total) + 1):
+        term = math.exp(_log_ways(new.total, count) + _log_ways(old.total, bad - count) - log_all)
+        if math.isclose(chance + term, chance):  # the terms only get smaller
+            break
+        chance += term / 2 if count == new.bad else term
+    return chance
+
+
+def _log_ways(total: int, chosen: int) -> float:
+    return math.lgamma(total + 1) - math.lgamma(chosen + 1) - math.lgamma(total - chosen + 1)
+
 
 State = Literal["passed", "open", "failed"]
 
@@ -53,7 +136,7 @@ def needs_baseline(gate: Gate, old: Counts, seconds: float) -> bool:
     if seconds >= BASELINE_DURATIONS * gate.duration_s:
         return False
     share = _get_lost(old)
-    uncertainty = confidence.get_highest_share(*share) - (old.lost_share or 0.0)
+    uncertainty = _get_highest_share(*share) - (old.lost_share or 0.0)
     return share.total < gate.min_requests or uncertainty > gate.max_error_increase / 2
 
 
@@ -64,7 +147,7 @@ def evaluate(  # noqa: PLR0913 - most gates need only four
 
     Without old requests, allow the same errors as if none had failed.
     """
-    final_chance = confidence.FINAL_CHANCE / gate_count if is_over(gate, seconds) else None
+    final_chance = FINAL_CHANCE / gate_count if is_over(gate, seconds) else None
     errors = _evaluate_errors(gate, new, old, unit, final_chance)
     if errors.state != "passed":
         return errors
@@ -81,10 +164,10 @@ def evaluate_port(gate: Gate, new: Counts, old: Counts, port: ExposedPort) -> Ve
     """Return a failure if one port clearly has too many errors, which the traffic of other ports could hide."""
     limit = (old.lost_share or 0.0) + gate.max_error_increase
     share = _get_lost(new)
-    if not confidence.is_certain_excess(*share, limit):
+    if not _is_certain_excess(*share, limit):
         return None
-    is_above_ceiling = confidence.is_certain_excess(*share, gate.get_error_ceiling())
-    if not is_above_ceiling and not _is_worse(share, _get_lost(old), confidence.EARLY_CHANCE):
+    is_above_ceiling = _is_certain_excess(*share, gate.get_error_ceiling())
+    if not is_above_ceiling and not _is_worse(share, _get_lost(old), EARLY_CHANCE):
         return None
     text = f"on port {port.port}, {_describe_errors(new, old, get_unit([port]))}, but the limit is {limit:.1%}"
     return Verdict("failed", text, _create_hint("maxErrorIncrease"))
@@ -96,7 +179,7 @@ def evaluate_open_requests(gate: Gate, new: Counts, count: int, usual: int) -> V
     ``count`` requests are open now. ``usual`` is the most that the old release had open for all callers together.
     """
     excess = count - usual * gate.max_latency_factor
-    if excess < confidence.MIN_BAD or excess <= gate.max_error_increase * (_get_lost(new).total + count):
+    if excess < MIN_BAD or excess <= gate.max_error_increase * (_get_lost(new).total + count):
         return None
     text = f"{count} requests are still open (old release: at most {usual})"
     return Verdict("open", text, _create_hint("maxErrorIncrease"))
@@ -108,13 +191,13 @@ def _evaluate_errors(gate: Gate, new: Counts, old: Counts, unit: str, final_chan
     baseline = _get_lost(old)
     text = _describe_errors(new, old, unit)
     ceiling = gate.get_error_ceiling()
-    limit = min(ceiling, confidence.get_lowest_share(*baseline) + gate.max_error_increase)
+    limit = min(ceiling, get_lowest_share(*baseline) + gate.max_error_increase)
     if share.bad <= limit * share.total:
         return Verdict("passed", text)
     # More old requests can still raise the limit this far, so a smaller excess doesn't end the gate early.
     likely_limit = min(ceiling, (old.lost_share or 0.0) + gate.max_error_increase)
-    is_certain = confidence.is_certain_excess(*share, ceiling) or (
-        confidence.is_certain_excess(*share, likely_limit) and _is_worse(share, baseline, confidence.EARLY_CHANCE)
+    is_certain = _is_certain_excess(*share, ceiling) or (
+        _is_certain_excess(*share, likely_limit) and _is_worse(share, baseline, EARLY_CHANCE)
     )
     is_below_ceiling = share.bad <= ceiling * share.total
     if final_chance and is_below_ceiling and not _is_worse(share, baseline, final_chance):
@@ -138,10 +221,10 @@ def _evaluate_latency(gate: Gate, new: Counts, old: Counts, unit: str, final_cha
     if ceiling_s is not None and new_s > ceiling_s:
         limit_s = ceiling_s
     slow = _get_slow(new, limit_s)
-    is_real = limit_s == ceiling_s or _is_worse(slow, _get_slow(old, limit_s), final_chance or confidence.EARLY_CHANCE)
+    is_real = limit_s == ceiling_s or _is_worse(slow, _get_slow(old, limit_s), final_chance or EARLY_CHANCE)
     if final_chance and not is_real:
         return Verdict("passed", f"{text}, which chance can explain")
-    state: State = "failed" if is_real and confidence.is_certain_excess(*slow, SLOW_SHARE) else "open"
+    state: State = "failed" if is_real and _is_certain_excess(*slow, SLOW_SHARE) else "open"
     hint = _create_hint("maxLatency" if limit_s == ceiling_s else "maxLatencyFactor")
     return Verdict(state, f"{text}, but the limit is {limit_s * 1e3:.0f} ms", hint)
 
@@ -152,14 +235,14 @@ def _get_latency_limit(gate: Gate, old: Counts) -> float | None:
     timed = old.times_ms.total()
     if not timed or (ceiling_s is not None and timed < gate.min_requests):
         return ceiling_s
-    lowest_s = confidence.get_lowest_quantile(old.times_ms, 1 - SLOW_SHARE) / 1e3
+    lowest_s = get_lowest_quantile(old.times_ms, 1 - SLOW_SHARE) / 1e3
     relative_s = lowest_s * gate.max_latency_factor + gate.latency_margin_s
     return relative_s if ceiling_s is None else min(relative_s, ceiling_s)
 
 
 def _is_worse(new: Share, old: Share, chance: float) -> bool:
     """Return whether equal releases differ this much less often than ``chance``. An empty baseline excuses nothing."""
-    return not old.total or confidence.get_chance(new, old) < chance
+    return not old.total or get_chance(new, old) < chance
 
 
 def _get_lost(counts: Counts) -> Share:

@@ -1,4 +1,8 @@
-"""Drain the clusters of a release while they change, and remove the exposures that it no longer needs."""
+"""Drain the clusters of a release while they change, and remove the exposures that it no longer needs.
+
+Rollbacks and deletions use this class directly, and ``gated_traffic`` extends it for rollouts. A Service that already
+exists passes between meshkit and Helm instead of being re-created, so that its callers notice no gap.
+"""
 
 from __future__ import annotations
 
@@ -7,20 +11,22 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.events import Finished
-from meshkit.base.model.exposure import Exposure
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.base.kubernetes import MANAGED, merge_values
+from meshkit.base.model.exposure import PROXY_LABELS, Exposure
+from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import records
+from meshkit.deploy import records, rendered_objects, routed_services
 from meshkit.deploy.routed_services import Routes
 from meshkit.deploy.run import Run
 from meshkit.deploy.strategy import Strategy
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import exposures
-from meshkit.services.rollouts import headless_entries, release_exposures, service_owners
-from meshkit.services.rollouts.mesh_link import MeshLink
+from meshkit.services.expose import desired_exposures
+from meshkit.services.expose.planning.exposure_objects import is_own_service
+from meshkit.services.rollouts import release_exposures
+from meshkit.services.rollouts.release_exposures import MeshLink
 from meshkit.services.rollouts.valves import Valves
 
 
@@ -108,7 +114,7 @@ class MeshTraffic(TrafficControl):
         own = self._own
         context = self._narrow(objects)
         for name, each in objects.items():
-            service_owners.take_back(context.kube[name], own.values(), each)
+            _take_back(context.kube[name], own.values(), each)
         if context.federation != self._link.context.federation:
             self._link.update(context, [*own.values(), *self._own_headless.values()])
             self._valves = self._open_valves(self._own)
@@ -118,14 +124,14 @@ class MeshTraffic(TrafficControl):
         known = {each.name: each for each in self._link.context.federation.exposures}
         for name, each in self._own.items():
             known[name] = release_exposures.narrow(replace(each, callers=self._wanted.get(name, each).callers), objects)
-        context = exposures.with_exposures(self._link.context, known.values())
+        context = desired_exposures.with_exposures(self._link.context, known.values())
         for name, each in self._own_headless.items():
             known[name] = self._settle(context, each, objects)
-            context = exposures.with_exposures(context, known.values())
+            context = desired_exposures.with_exposures(context, known.values())
         return context
 
     def _settle(self, context: Context, exposure: Exposure, objects: Mapping[str, Sequence[Manifest]]) -> Exposure:
-        return headless_entries.settle(context, exposure, objects)
+        return release_exposures.settle_headless(context, exposure, objects)
 
     def _switch(
         self,
@@ -159,3 +165,28 @@ class MeshTraffic(TrafficControl):
 def get_routes(exposed: Iterable[Exposure]) -> Routes:
     """Return the routes for the Services of these exposures."""
     return {each.hostname: {str(port.port): port.proxy_port for port in each.ports} for each in exposed}
+
+
+def hand_over(kube: Kube, exposed: Iterable[Exposure]) -> None:
+    """Let Helm adopt an imported Service. For a chart's Service, create the one for its pods in advance."""
+    for each in exposed:
+        ref = Ref("Service", each.hostname, each.namespace)
+        ownership = rendered_objects.get_ownership(each.release, each.namespace)
+        found = kube.get(ref)
+        if found and is_own_service(found):
+            kube.patch(ref, merge_values(ownership, {"metadata": {"labels": dict.fromkeys(PROXY_LABELS)}}))
+        elif found and not routed_services.is_routed(found) and not kube.get(replace(ref, name=each.service)):
+            kube.create(merge_values(routed_services.create_pods_service(found), ownership))
+
+
+def _take_back(kube: Kube, exposed: Iterable[Exposure], installed: Sequence[Manifest]) -> None:
+    """Undo ``hand_over`` for the Services that the installed revision doesn't contain."""
+    known = rendered_objects.get_services(installed)
+    for each in exposed:
+        names = (each.hostname, each.service)
+        for ref in (Ref("Service", name, each.namespace) for name in names if name not in known):
+            if (found := kube.get(ref)) and rendered_objects.belongs_to(found, each.release, each.namespace):
+                if routed_services.is_routed(found):
+                    kube.patch(ref, {"metadata": {"labels": MANAGED | PROXY_LABELS}})
+                elif ref.name != each.hostname:  # otherwise, the user has replaced the imported Service
+                    kube.delete(ref)

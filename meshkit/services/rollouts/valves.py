@@ -14,7 +14,7 @@ from meshkit.base.errors import ConflictError, DeadlineError
 from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_config, proxy_status, steering, traffic_rules
+from meshkit.services.expose import proxy_config, proxy_status, traffic_rules
 from meshkit.services.expose.pod.proxy_names import DENIED, NO_APPLICATION, READY, UNKNOWN, UNREACHABLE, WHOLE
 from meshkit.services.expose.traffic_rules import Rules
 
@@ -67,7 +67,7 @@ class Valves:
     def wait_for_proxies(self, *, force: bool = False) -> None:
         """Wait until all proxies use the rules. With ``force``, a broken proxy only delays the caller."""
         try:
-            steering.wait_for_rules(
+            traffic_rules.wait_for_rules(
                 replace(self.context, timeout_s=min(READY_S, self.context.timeout_s)), self._places, self.rules.version
             )
         except DeadlineError as error:
@@ -81,7 +81,7 @@ class Valves:
             self.context.wait(
                 TASK,
                 name,
-                partial(steering.find_open, self.context, self._exposed, self._places, name),
+                partial(traffic_rules.find_open, self.context, self._exposed, self._places, name),
                 timeout_s=timeout_s,
             )
         except DeadlineError as error:

@@ -22,7 +22,7 @@ from meshkit.mesh.federation import service_failover
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.install import charts
-from meshkit.services.expose import credentials, traffic_rules
+from meshkit.services.expose import proxy_credentials, traffic_rules
 
 CREDENTIALS, NAMESPACE = Ref("Secret", "digits-mesh", "digits"), Ref("Namespace", "digits")
 CALLER = Caller(ignore, lambda _: None, bytes, None, 60)
@@ -130,7 +130,7 @@ def test_interrupted_removal_leaves_no_intention(either: FakeFederation, monkeyp
     before = set(either.wan.store("aks").entries)
     install(either)
     with monkeypatch.context() as patch:
-        patch.setattr(credentials, "write_intentions", interrupt)
+        patch.setattr(proxy_credentials, "write_intentions", interrupt)
         with pytest.raises(MeshkitError, match="interrupted"):
             remove(either)
 

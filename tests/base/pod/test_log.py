@@ -8,7 +8,7 @@ import pytest
 
 from meshkit.base.pod import log
 from meshkit.clusters.programs import zip_archives
-from meshkit.diagnosis.capture.live import container
+from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
@@ -19,7 +19,7 @@ SECRET = "private-token"
 PROGRAMS = [
     AGENT,
     agent.PROGRAM,
-    container.PROGRAM,
+    capture_container.PROGRAM,
     connections.PROGRAM,
     requests.PROGRAM,
     proxy_objects.PROGRAM,

@@ -35,7 +35,7 @@ READ_RESULTS = {
 """The files that may create futures without ``threads.Pool``."""
 
 IGNORE_EXCEPTIONS = {
-    "diagnosis/capture/rare_links.py": "scapy raises any type for an invalid packet, which is counted as skipped",
+    "diagnosis/capture/link_layers.py": "scapy raises any type for an invalid packet, which is counted as skipped",
     "probes/transport/probe_loop.py": "it closes a probe whose result is already recorded",
 }
 

@@ -22,16 +22,16 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.programs import pod_program, zip_archives
 from meshkit.clusters.programs.pod_program import PACKAGE
-from meshkit.diagnosis.capture.live import container
+from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.services.exports import workloads
+from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
 
 SMALL = [
-    container.PROGRAM,
+    capture_container.PROGRAM,
     proxy_objects.PROGRAM,
     connections.PROGRAM,
     requests.PROGRAM,
@@ -107,7 +107,7 @@ def test_logged_line_numbers_are_those_of_source(tmp_path):
 
 
 @needs_linux("the programs of pods")
-@pytest.mark.parametrize("program", [proxy_objects.PROGRAM, workloads.PROGRAM], ids=lambda each: each.module)
+@pytest.mark.parametrize("program", [proxy_objects.PROGRAM, export_objects.PROGRAM], ids=lambda each: each.module)
 def test_process_keeps_its_archive_when_kubelet_replaces_it(program, tmp_path):
     files = zip_archives.read(program.archive) | {program.module.replace(".", "/") + ".py": LATE_IMPORT}
     write = zip_archives.write_nested if program.is_nested else zip_archives.write
@@ -156,8 +156,8 @@ def test_threads_share_one_archive():
 
 
 def test_digest_depends_on_files():
-    program = container.PROGRAM
-    assert replace(program, excluded=("meshkit/diagnosis/capture/packet.py",)).digest != program.digest
+    program = capture_container.PROGRAM
+    assert replace(program, excluded=("meshkit/diagnosis/capture/pod/captured_packets.py",)).digest != program.digest
 
 
 @pytest.mark.parametrize("change", [{"files": ("dns/*.py",)}, {"libraries": ("yaml/*",)}], ids=str)

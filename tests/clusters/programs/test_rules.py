@@ -24,17 +24,17 @@ from fakes.kube import FakeCluster
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.diagnosis.capture.live import capture_target, container
-from meshkit.diagnosis.connectivity import workload as connectivity_workload
+from meshkit.diagnosis.capture import capture_container
+from meshkit.diagnosis.connectivity import scratch_namespace
 from meshkit.diagnosis.trace.plain.collect import containers as trace_containers
 from meshkit.lab import images as lab_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.charts.official import network_objects
 from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.plain.plain_agents import TemporaryAgents
-from meshkit.services.exports import workloads
+from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
-from meshkit.services.observer import workloads as observer_workloads
+from meshkit.services.observer import observer_objects
 
 SOURCE = Path(meshkit.__file__).parent
 REGISTRY = "mirror.example"
@@ -133,8 +133,8 @@ def create_capture():
     metadata = {"name": "gateway", "namespace": "consul", "labels": {"app": "consul", "component": "mesh-gateway"}}
     gateway = {"kind": "Pod", "metadata": metadata, "spec": {"containers": []}, "status": {"phase": "Running"}}
     world.clusters["aks"].put(gateway)
-    target = capture_target.find_capture_target(world.context(), PRIMARY)
-    container.ensure_container(world.context(), target, "gateway")
+    target = capture_container.find_capture_target(world.context(), PRIMARY)
+    capture_container.ensure_container(world.context(), target, "gateway")
     (pod,) = world.clusters["aks"].every("Pod")
     return add_to_foreign_pod(*pod["spec"]["ephemeralContainers"])
 
@@ -152,7 +152,7 @@ def create_shutdown_delay():
 
 
 BUILDERS = {
-    "capture": ("diagnosis/capture/live/container.py", create_capture),
+    "capture": ("diagnosis/capture/capture_container.py", create_capture),
     "trace": (
         "diagnosis/trace/plain/collect/containers.py",
         lambda: add_to_foreign_pod(trace_containers._create_container(SOURCE_POD, IMAGE, 1)),
@@ -166,20 +166,20 @@ BUILDERS = {
         lambda: list_pods(list(proxy_objects.create_objects(FEDERATION, PRIMARY, Place("aks", "shop")))),
     ),
     "connectivity test": (
-        "diagnosis/connectivity/workload.py",
-        lambda: list_pods(list(connectivity_workload.create_objects(FEDERATION, PRIMARY))),
+        "diagnosis/connectivity/scratch_namespace.py",
+        lambda: list_pods(list(scratch_namespace.create_objects(FEDERATION, PRIMARY))),
     ),
     "observer": (
-        "services/observer/workloads.py",
-        lambda: list_pods(list(observer_workloads.create_all(FEDERATION, PRIMARY))),
+        "services/observer/observer_objects.py",
+        lambda: list_pods(list(observer_objects.create_all(FEDERATION, PRIMARY))),
     ),
     "export controller": (
-        "services/exports/workloads.py",
-        lambda: list_pods(list(workloads.create_controller(FEDERATION, PRIMARY))),
+        "services/exports/export_objects.py",
+        lambda: list_pods(list(export_objects.create_controller(FEDERATION, PRIMARY))),
     ),
     "export DNS": (
-        "services/exports/workloads.py",
-        lambda: list_pods(list(workloads.create_dns_server(FEDERATION, PRIMARY))),
+        "services/exports/export_objects.py",
+        lambda: list_pods(list(export_objects.create_dns_server(FEDERATION, PRIMARY))),
     ),
     "network test": ("mesh/federation/charts/official/network_objects.py", create_network_test),
     "shutdown delay": ("mesh/federation/charts/official/values.py", create_shutdown_delay),
@@ -323,7 +323,7 @@ def test_search_finds_pod_specs(text, is_found):
 def test_only_package_pods_writes_pod_specs():
     found = {name for name, text in read_sources("|".join(POD_FIELDS)).items() if writes_pod_field(text)}
     assert found == {
-        "services/expose/admission.py",  # multiplies the proxies' containers for a dry run
+        "services/expose/proxy_admission.py",  # multiplies the proxies' containers for a dry run
         "mesh/federation/install/releases.py",  # selects fields to compare
         "mesh/federation/preflight/admission_objects.py",  # combines the charts' containers for a dry run
         "diagnosis/trace/plain/causes/repairs.py",  # prints a patch for the user's own workload

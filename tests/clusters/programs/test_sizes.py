@@ -11,7 +11,7 @@ from fakes.federation import described
 from meshkit.base.model.exposure import Place
 from meshkit.mesh.keeper.keeper_program import KEEPER
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.services.exports import workloads
+from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
 
 USABLE = 0.75
@@ -23,7 +23,7 @@ ANNOTATION_BYTES = 256 << 10
 
 
 @pytest.mark.parametrize(
-    "program", [AGENT, KEEPER, proxy_objects.PROGRAM, workloads.PROGRAM], ids=lambda each: each.module
+    "program", [AGENT, KEEPER, proxy_objects.PROGRAM, export_objects.PROGRAM], ids=lambda each: each.module
 )
 def test_program_leaves_room_in_config_map(program):
     assert len(program.archive) < USABLE * DATA_BYTES
@@ -32,7 +32,7 @@ def test_program_leaves_room_in_config_map(program):
 def test_rendered_objects_leave_room_in_annotation_of_kubectl_apply():
     federation = described()
     proxies = proxy_objects.create_objects(federation, federation.primary, Place("aks", "shop"))
-    for each in (*proxies, *workloads.create_all(federation, federation.primary)):
+    for each in (*proxies, *export_objects.create_all(federation, federation.primary)):
         assert len(json.dumps(each)) < USABLE * ANNOTATION_BYTES, each["metadata"]["name"]
 
 

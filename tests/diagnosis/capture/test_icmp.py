@@ -12,12 +12,11 @@ from hypothesis import strategies as st
 
 from diagnosis.capture import files
 from diagnosis.capture.traffic import CLIENT, MS, ROUTER, SERVER, Wire, tls
-from meshkit.diagnosis.capture import icmp
-from meshkit.diagnosis.capture.icmp import IcmpError
-from meshkit.diagnosis.capture.pcap_reader import read_file
-from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
-from meshkit.diagnosis.capture.pod.packet_truncation import count_kept_bytes
-from meshkit.diagnosis.capture.session import CaptureSession
+from meshkit.diagnosis.capture import packet_headers
+from meshkit.diagnosis.capture.capture_session import CaptureSession, read_file
+from meshkit.diagnosis.capture.packet_headers import IcmpError
+from meshkit.diagnosis.capture.pcap_files import CaptureWriter
+from meshkit.diagnosis.capture.pod.captured_packets import count_kept_bytes
 from meshkit.report import capture_output
 
 CANARY = b"canary-51c7e0"
@@ -163,12 +162,12 @@ def test_error_on_two_interfaces_counts_once(tmp_path):
 
 
 def test_flood_is_decoded_only_up_to_limit(monkeypatch):
-    monkeypatch.setattr(icmp, "MAX_BURST", 20)
+    monkeypatch.setattr(packet_headers, "MAX_BURST", 20)
     *before, error = ERRORS[False]
     later = error._replace(time_ns=error.time_ns + 55 * MS)
     result = analyze([*before, *[error] * 500, *[later, error] * 250])
     assert list(result.connections[0].icmp_errors.values()) == [25]
-    assert result.skipped == {icmp.TOO_MANY: 975}
+    assert result.skipped == {packet_headers.TOO_MANY: 975}
 
 
 def test_errors_of_many_senders_keep_their_number_and_reason():
@@ -211,7 +210,7 @@ def test_only_errors_load_scapy(tmp_path, monkeypatch):
     (tmp_path / "errors").write_bytes(files.ICMP_ERRORS)
     code = """
 import pathlib, sys
-from meshkit.diagnosis.capture.pcap_reader import read_file
+from meshkit.diagnosis.capture.capture_session import read_file
 for name in sys.argv[1:]:
     read_file(pathlib.Path(name))
     print("scapy" in sys.modules)

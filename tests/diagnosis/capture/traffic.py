@@ -11,7 +11,7 @@ from scapy.layers.inet import ICMP, IP, TCP
 from scapy.layers.inet6 import ICMPv6Unknown, IPv6
 from scapy.packet import Raw
 
-from meshkit.diagnosis.capture.packet import Packet
+from meshkit.diagnosis.capture.pod.captured_packets import Packet
 
 CLIENT, SERVER = "10.0.0.1", "10.0.0.2"
 ROUTER = "10.0.0.9"

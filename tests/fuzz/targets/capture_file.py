@@ -8,8 +8,7 @@ from io import BufferedReader, BytesIO
 
 from diagnosis.capture.files import FILES, ICMP_ERRORS
 from meshkit.base.errors import MeshkitError
-from meshkit.diagnosis.capture.pcap_reader import read_stream
-from meshkit.diagnosis.capture.session import CaptureSession
+from meshkit.diagnosis.capture.capture_session import CaptureSession, read_stream
 from meshkit.report import capture_output
 
 SEEDS = [*FILES.values(), ICMP_ERRORS]

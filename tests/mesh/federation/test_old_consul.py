@@ -14,7 +14,7 @@ from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.observe import observe
 from meshkit.mesh.federation.server_versions import find_oldest_version
 from meshkit.report import status_output
-from meshkit.services.expose import registration
+from meshkit.services.expose import proxy_installation
 
 OLD = "1.14.11"
 
@@ -93,6 +93,6 @@ def test_proxies_are_registered_twice_only_if_gateways_can_miss_a_write(mesh, mo
     consul = mesh.context().consul("eks")
     written = []
     monkeypatch.setattr(consul, "register", written.append)
-    registration.register(consul, Place("eks", "shop"), "192.0.2.1")
+    proxy_installation._register(consul, Place("eks", "shop"), "192.0.2.1")
     assert len(set(map(str, written))) == len(written) == writes
     assert "Meta" not in written[-1]["Service"]

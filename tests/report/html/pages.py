@@ -10,7 +10,7 @@ from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import healthy
 from meshkit.base.errors import MeshkitError
-from meshkit.diagnosis.support.document import Bundle, File, UnavailableItem
+from meshkit.diagnosis.support.bundle_content import Bundle, File, UnavailableItem
 from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.issues import DoctorReport, merge_issues

@@ -6,8 +6,8 @@ import pytest
 
 from fakes.exports import SITE, FakeExports
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, STANDARD_ZONE
-from meshkit.services.expose.planning import objects
-from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS, ControllerSettings
+from meshkit.services.expose.planning import exposure_objects
+from meshkit.services.expose.planning.site_configs import CONTROLLER_SETTINGS, ControllerSettings
 
 
 @pytest.fixture
@@ -16,7 +16,7 @@ def mesh(world):
     for name, cluster in made.clusters.items():
         settings = ControllerSettings(replace(SITE, datacenter=name), list(made.clusters), STANDARD_ZONE)
         cluster.put({"kind": "Namespace", "metadata": {"name": SHARED_NAMESPACE}})
-        cluster.put(objects.create_document(CONTROLLER_SETTINGS, SHARED_NAMESPACE, asdict(settings)))
-        cluster.put(objects.create_object("Deployment", CONTROLLER, SHARED_NAMESPACE, spec={}))
+        cluster.put(exposure_objects.create_document(CONTROLLER_SETTINGS, SHARED_NAMESPACE, asdict(settings)))
+        cluster.put(exposure_objects.create_object("Deployment", CONTROLLER, SHARED_NAMESPACE, spec={}))
     made.export("eks")
     return made

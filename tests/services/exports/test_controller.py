@@ -12,17 +12,17 @@ from meshkit.base.files.formats import ANNOTATION, NewerVersionError
 from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import images
-from meshkit.services.exports import workloads
-from meshkit.services.exports.pod import admission, documents, import_objects, importer, listeners, merge
-from meshkit.services.exports.pod.documents import Entry, Listeners, Port, State
-from meshkit.services.expose.planning import caller_rules, configs
+from meshkit.services.exports import export_objects
+from meshkit.services.exports.pod import controller_plans, export_documents, export_merge, import_writer, listener_ports
+from meshkit.services.exports.pod.export_documents import Entry, Listeners, Port, State
+from meshkit.services.expose.planning import caller_rules, site_configs
 from meshkit.services.expose.pod.proxy_view import View
 
 KEY = "backend_shop.80"
 
 
 def read_problems(mesh, cluster):
-    return [each.reason for each in documents.parse_state(mesh.clusters[cluster].find(STATE)).problems]
+    return [each.reason for each in export_documents.parse_state(mesh.clusters[cluster].find(STATE)).problems]
 
 
 def create_ports(count):
@@ -31,14 +31,14 @@ def create_ports(count):
 
 def test_program_needs_only_its_archive(tmp_path):
     archive = tmp_path / "controller.zip"
-    archive.write_bytes(workloads.PROGRAM.archive)
-    code = f"import sys; sys.path.insert(0, {str(archive)!r}); import {workloads.PROGRAM.module}"
+    archive.write_bytes(export_objects.PROGRAM.archive)
+    code = f"import sys; sys.path.insert(0, {str(archive)!r}); import {export_objects.PROGRAM.module}"
     code += "; from meshkit.base.redaction import shorten; shorten('token: a', 9)"  # it imports on first use
     assert subprocess.run([sys.executable, "-IS", "-c", code], capture_output=True, check=False).stderr == b""
 
 
 def test_lab_has_image_of_dns_server():
-    assert images.EXPORTS_DNS.endswith(workloads.COREDNS)
+    assert images.EXPORTS_DNS.endswith(export_objects.COREDNS)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_growing_export_displaces_no_younger_one(mesh):
 
 @pytest.mark.parametrize("name", ["backend", "new"])
 def test_export_from_partition_waits_alone_for_room(mesh, monkeypatch, name):
-    monkeypatch.setattr(admission, "MAX_BYTES", 30_000)
+    monkeypatch.setattr(controller_plans, "MAX_BYTES", 30_000)
     mesh.export("eks", annotations={"meshkit.dev/allow-namespaces": "former"})
     mesh.silent = {"aks", "eks"}
     mesh.export("aks", "large", ports=create_ports(30))
@@ -110,7 +110,7 @@ def test_estimate_covers_configuration_and_state(length, count, members):
     name = "x" * length
     clusters = [f"{name}{number}" for number in range(count)]
     pods = {f"{name}-{number}": False for number in range(members)}
-    kind = documents.HEADLESS if pods else documents.CLUSTER_SET_IP
+    kind = export_documents.HEADLESS if pods else export_documents.CLUSTER_SET_IP
     entry = Entry(
         clusters[0],
         name,
@@ -122,9 +122,9 @@ def test_estimate_covers_configuration_and_state(length, count, members):
     )
 
     def measure(entries):
-        exposures = [each.exposure for each in merge.merge({clusters[0]: entries}, clusters, STANDARD_ZONE)]
-        ports, _ = listeners.assign(Listeners(), exposures, (), {}, now=0)
-        config = configs.create_config(
+        exposures = [each.exposure for each in export_merge.merge({clusters[0]: entries}, clusters, STANDARD_ZONE)]
+        ports, _ = listener_ports.assign(Listeners(), exposures, (), {}, now=0)
+        config = site_configs.create_config(
             replace(SITE, datacenter=clusters[0]), [each.with_listeners(ports.by_key) for each in exposures]
         )
         state = State({clusters[0]: entries}, ports, [each.full_name for each in exposures])
@@ -132,7 +132,7 @@ def test_estimate_covers_configuration_and_state(length, count, members):
 
     other = replace(entry, name="other")
     growth = max(after - before for before, after in zip(measure([other]), measure([other, entry]), strict=True))
-    assert growth <= admission.estimate_bytes(entry, clusters) < 2 * growth
+    assert growth <= controller_plans.estimate_bytes(entry, clusters) < 2 * growth
 
 
 def test_each_port_leads_to_clusters_that_agree_on_it(mesh):
@@ -185,14 +185,14 @@ def test_switches_and_ranges_reach_all_proxies(mesh):
 
 
 def test_callers_of_one_team_cannot_overfill_policy(mesh, monkeypatch):
-    monkeypatch.setattr(admission, "NAMESPACE_BYTES", 4000)
+    monkeypatch.setattr(controller_plans, "NAMESPACE_BYTES", 4000)
     mesh.export("eks", annotations={"meshkit.dev/allow-namespaces": ",".join(f"n{each}" for each in range(50))})
     assert mesh.read_condition("eks", "Valid")["reason"] == "TooLarge"
 
 
 @pytest.mark.parametrize("refusing", [set(), {"shop"}])
 def test_many_writes_of_one_team_delay_no_other(mesh, monkeypatch, refusing):
-    monkeypatch.setattr(importer, "MAX_WRITES", 2)
+    monkeypatch.setattr(import_writer, "MAX_WRITES", 2)
     api = mesh.apis["eks"]
     api.refusing = refusing
     names = [f"s{number}" for number in range(8)]
@@ -220,13 +220,13 @@ def test_pass_builds_only_changed_and_damaged_imports(mesh, monkeypatch):
     controller = mesh.start_controller("eks")
     mesh.run_pass("eks", controller)
     built = []
-    create = import_objects.create_import
+    create = import_writer.create_import
 
     def record(merged, addresses):
         built.append(merged.exposure.hostname)
         return create(merged, addresses)
 
-    monkeypatch.setattr(import_objects, "create_import", record)
+    monkeypatch.setattr(import_writer, "create_import", record)
     mesh.clusters["eks"].remove(Ref("ServiceImport", "damaged", "shop"))
     mesh.put_export("eks", "changed", ports=create_ports(2))
     mesh.run_pass("eks", controller)

@@ -7,8 +7,8 @@ import released
 from fakes.exports import STATE
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.services.exports.pod import documents, exchange
-from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
+from meshkit.services.exports.pod import controller_main, export_documents
+from meshkit.services.expose.planning.site_configs import CONTROLLER_SETTINGS
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 
 REWRITE = """
@@ -33,15 +33,15 @@ def test_both_versions_read_documents_of_each_other(mesh, tmp_path):
     )
     aks = mesh.clusters["aks"]
     before = mesh.read_ports("aks")
-    (entry,) = documents.parse_state(aks.find(STATE)).entries["eks"]
-    publisher = exchange.Publisher()
+    (entry,) = export_documents.parse_state(aks.find(STATE)).entries["eks"]
+    publisher = controller_main.Publisher()
     publisher.publish("eks", [entry])
     page = b"".join(publisher.get_page({}).parts).decode()
     settings = aks.find(Ref("ConfigMap", CONTROLLER_SETTINGS, SHARED_NAMESPACE))["data"][CONFIG_KEY]
 
     state, entries, digest = json.loads(release.python(REWRITE, json.dumps(aks.find(STATE)), page, settings))
     plain = [replace(entry, keeps_failing_pods=False, allowed_ranges=[])]
-    assert documents.parse_entries(entries, {}) == documents.parse_state(state).entries["eks"] == plain
+    assert export_documents.parse_entries(entries, {}) == export_documents.parse_state(state).entries["eks"] == plain
     assert digest == mesh.read("aks", SHARED_NAMESPACE)["settings"]
     aks.put(state)
     mesh.settle()

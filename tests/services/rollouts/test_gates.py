@@ -8,10 +8,10 @@ import pytest
 
 from meshkit.base.model.exposure import ExposedPort
 from meshkit.deploy.strategy import Gate
-from meshkit.services.expose.flows import Counts
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, WHOLE
-from meshkit.services.rollouts import confidence, gates
+from meshkit.services.expose.traffic_meter import Counts
+from meshkit.services.rollouts import gates
 
 END_S = 140
 
@@ -109,7 +109,7 @@ def test_chance_equals_hypergeometric_tail(new, old):
     bad = new[0] + old[0]
     ways = [math.comb(new[1], count) * math.comb(old[1], bad - count) for count in range(new[0], bad + 1)]
     expected = (2 * sum(ways) - ways[0]) / (2 * math.comb(new[1] + old[1], bad))
-    assert confidence.get_chance(confidence.Share(*new), confidence.Share(*old)) == pytest.approx(expected)
+    assert gates.get_chance(gates.Share(*new), gates.Share(*old)) == pytest.approx(expected)
 
 
 def test_latency_ceiling_does_not_block_tcp_service():
@@ -130,18 +130,18 @@ def test_port_fails_only_with_clear_excess_over_its_own_baseline():
 )
 def test_bound_of_share_equals_scipy(bad, total, expected):
     """SciPy 1.17.1: ``binomtest(bad, total, alternative="greater").proportion_ci(0.95, "wilsoncc").low``."""
-    assert confidence.get_lowest_share(bad, total) == pytest.approx(expected, abs=1e-7)
+    assert gates.get_lowest_share(bad, total) == pytest.approx(expected, abs=1e-7)
 
 
 @pytest.mark.parametrize(("total", "expected"), [(2, 1), (5, 3), (10, 7), (50, 41), (100, 85), (1000, 884)])
 def test_bound_of_quantile_equals_scipy(total, expected):
     """SciPy 1.17.1: ``quantile_test(values, p=0.9, alternative="greater").confidence_interval(0.95).low``."""
-    assert confidence.get_lowest_quantile(Counter(range(1, total + 1)), 0.9) == expected
+    assert gates.get_lowest_quantile(Counter(range(1, total + 1)), 0.9) == expected
 
 
 def test_bound_of_quantile_has_its_confidence_in_small_baselines():
     for total in range(2, 30):
-        rank = confidence.get_lowest_quantile(Counter(range(1, total + 1)), 0.9)
+        rank = gates.get_lowest_quantile(Counter(range(1, total + 1)), 0.9)
         chances = [math.comb(total, below) * 0.9**below * 0.1 ** (total - below) for below in range(total + 1)]
         assert sum(chances[rank:]) > 0.945 > sum(chances[rank + 1 :]) - 0.01
 

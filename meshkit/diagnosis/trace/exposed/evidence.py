@@ -21,13 +21,13 @@ from meshkit.diagnosis.trace.common.pod_traits import describe_shared
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
-from meshkit.services.expose import avoided_pods
+from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
 from meshkit.services.expose.pod.status_page import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
 from meshkit.services.expose.proxy_status import NEEDS_JWT
-from meshkit.services.expose.requests.model import APPLICATION, OK, RecordedRequest
+from meshkit.services.expose.requests.recorded_requests import APPLICATION, OK, RecordedRequest
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
@@ -226,7 +226,7 @@ class ExposedEvidence:
     def avoided(self) -> list[AvoidedPod]:
         """The application's pods that one of the destination's proxies avoids."""
         by_port = (page.get("avoided_pods", {}) for page in self.destination.serving.values())
-        return avoided_pods.merge(pod for each in by_port for pod in each.get(self.path.key, ()))
+        return proxy_status.merge_avoided_pods(pod for each in by_port for pod in each.get(self.path.key, ()))
 
     @property
     def error(self) -> str:

@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, federation, replicas
 from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 
 
 def _find_side(evidence: ExposedEvidence, hop: Hop, problem: Problem) -> Proxies:

@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.services.exports.reader import Reading
+from meshkit.services.exports.export_reader import Reading
 from meshkit.services.expose import isolation_outcomes
 from meshkit.services.expose.proxy_status import can_serve
 

@@ -12,7 +12,7 @@ from ipaddress import ip_network
 
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.exposure import EVERYONE, Exposure
-from meshkit.services.expose.planning.sites import POLICY_ENTRIES, Site
+from meshkit.services.expose.planning.site_configs import POLICY_ENTRIES, Site
 
 NAME_LABEL = "kubernetes.io/metadata.name"
 

@@ -1,12 +1,112 @@
-"""Find what bad requests share, compared with the good ones."""
+"""Find what bad requests share, compared with the good ones.
+
+A trait is a value, such as a pod or a path, that most bad requests have, and clearly fewer good ones. The record is a
+weighted sample, so a tally estimates how many requests have each value. Fisher's exact test then shows whether the two
+shares differ by chance, with a correction for the number of values that could have stood out.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from meshkit.services.expose.requests.model import ABANDONED, APPLICATION, CALLER, FAILED, OK, SLOW, RecordedRequest
-from meshkit.services.expose.requests.shares import Tally, Value, add_weights, count_values, get_chance, list_values
+from meshkit.services.expose.requests.recorded_requests import (
+    ABANDONED,
+    APPLICATION,
+    CALLER,
+    FAILED,
+    OK,
+    SLOW,
+    RecordedRequest,
+)
+
+CALLING_FIELDS = frozenset({"caller", "caller_node", "calling_proxy", "source_gateway"})
+SERVING_FIELDS = frozenset({"pod", "node", "serving_proxy", "destination_gateway"})
+
+IDENTIFIER = re.compile(r"\d+|(?=.*\d).{8,}")
+"""A segment of a path that looks like a number, a UUID or a hash, unlike ``v2``."""
+MAX_PREFIXES = 6
+MAX_SIZE = 400
+"""More requests don't change a result, but slow down the exact test."""
+
+
+class Value(NamedTuple):
+    """A field's value. Pods and nodes have a datacenter, because their names and addresses repeat in others."""
+
+    name: str
+    datacenter: str = ""
+
+
+@dataclass(frozen=True)
+class Tally:
+    """The values of one field, in the requests for which it is known."""
+
+    weights: dict[Value, float]
+    entries: Counter[Value]
+    total: float
+    size: int
+    """The number of unweighted requests that would be as informative: Kish's effective sample size."""
+
+    def get_share(self, value: Value) -> float:
+        """Return the estimated share of the requests with a value."""
+        return self.weights.get(value, 0.0) / self.total if self.total else 0.0
+
+
+def add_weights(requests: Iterable[RecordedRequest]) -> float:
+    """Return the number of requests that these entries stand for."""
+    return sum(each.weight for each in requests)
+
+
+def list_values(request: RecordedRequest, field: str) -> list[Value]:
+    """Return a field's value unless it is unknown. A path also has patterns, with the narrowest first."""
+    name = request.key.rpartition(".")[2] if field == "port" else getattr(request, field)
+    if not name:
+        return []
+    if field == "path":
+        return [Value(each) for each in _list_patterns(name)]
+    if field in CALLING_FIELDS:
+        return [Value(name, request.source)]
+    return [Value(str(name), request.destination if field in SERVING_FIELDS else "")]
+
+
+def _count_values(requests: Sequence[RecordedRequest], field: str) -> Tally:
+    """Return the tally of a field."""
+    weights = defaultdict[Value, float](float)
+    entries = Counter[Value]()
+    total = 0.0
+    squares = 0.0
+    for request in requests:
+        if values := list_values(request, field):
+            total += request.weight
+            squares += request.weight**2
+            entries.update(values)
+            for value in values:
+                weights[value] += request.weight
+    size = min(round(total**2 / squares), MAX_SIZE) if squares else 0
+    return Tally(dict(weights), entries, total, size)
+
+
+def get_chance(value: Value, bad: Tally, good: Tally) -> float:
+    """Return how likely random failures would have a value at least this often, by Fisher's exact test."""
+    among_bad = round(bad.get_share(value) * bad.size)
+    having = among_bad + round(good.get_share(value) * good.size)
+    ways = sum(
+        math.comb(bad.size, number) * math.comb(good.size, having - number)
+        for number in range(among_bad, min(having, bad.size) + 1)
+    )
+    return ways / math.comb(bad.size + good.size, having)
+
+
+def _list_patterns(path: str) -> list[str]:
+    segments = ["*" if IDENTIFIER.fullmatch(each) else each for each in path.split("/")]
+    lengths = range(min(len(segments) - 1, MAX_PREFIXES + 1), 1, -1)
+    prefixes = ["/".join([*segments[:length], "**"]) for length in lengths]
+    return list(dict.fromkeys([path, "/".join(segments), *prefixes]))
+
 
 Requests = Sequence[RecordedRequest]
 
@@ -65,7 +165,7 @@ class Trait:
 
 def find(bad: Requests, good: Requests) -> Sequence[Trait]:
     """Return the traits that chance can't explain, the most telling first. Without good requests, there are none."""
-    tallies = {field: (count_values(bad, field), count_values(good, field)) for field in _list_fields(bad)}
+    tallies = {field: (_count_values(bad, field), _count_values(good, field)) for field in _list_fields(bad)}
     # Bonferroni's correction: each value that could have stood out is another opportunity for chance.
     limit = MAX_CHANCE / max(sum(_count_candidates(*pair) for pair in tallies.values()), 1)
     found = []
@@ -134,7 +234,7 @@ def _list_common(tally: Tally) -> list[Value]:
 
 
 def _find_common(requests: Requests, field: str) -> str:
-    tally = count_values(requests, field)
+    tally = _count_values(requests, field)
     least = MIN_SHARE * add_weights(requests)
     return next((value.name for value in _list_common(tally) if tally.weights[value] >= least), "")
 
@@ -151,8 +251,8 @@ def _is_explained(trait: Trait, best: Trait, bad: Requests, good: Requests) -> b
     """Return whether a trait only follows from the best one, like the node of a failing pod with healthy neighbors."""
 
     def is_telling_within(tested: Trait, given: Trait) -> bool:
-        among_bad = count_values(given.select(bad), tested.field)
-        among_good = count_values(given.select(good), tested.field)
+        among_bad = _count_values(given.select(bad), tested.field)
+        among_good = _count_values(given.select(good), tested.field)
         return _is_telling(Value(tested.value, tested.datacenter), among_bad, among_good, MAX_CHANCE)
 
     return is_telling_within(best, given=trait) and not is_telling_within(trait, given=best)
@@ -204,8 +304,8 @@ def _describe_traits(bad: Requests, good: Requests) -> str:
 
 def _is_undecided(field: str, bad: Requests, good: Requests) -> bool:
     """Return whether a value would be a trait if more requests had the same shares."""
-    among_bad = count_values(bad, field)
-    among_good = count_values(good, field)
+    among_bad = _count_values(bad, field)
+    among_good = _count_values(good, field)
     if not among_good.size or among_bad.total < MIN_KNOWN * add_weights(bad):
         return False
     return any(_is_telling(value, among_bad, among_good, limit=1) for value in _list_common(among_bad))

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from meshkit.services.expose.requests.model import RecordedRequest
+from meshkit.services.expose.requests.recorded_requests import RecordedRequest
 from meshkit.services.expose.requests.shared_traits import describe, find
 
 HOPS = ("calling_proxy", "source_gateway", "destination_gateway", "serving_proxy")

@@ -7,7 +7,7 @@ from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import NO_KEYS
 
 JWT_REQUIRED = "jwt_required"

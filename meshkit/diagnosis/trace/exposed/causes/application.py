@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
 from meshkit.diagnosis.trace.exposed.causes.route import HEAL
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
-from meshkit.services.expose import avoided_pods
+from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
 from meshkit.services.expose.pod.proxy_view import Json
 
@@ -306,6 +306,6 @@ def _detect_avoided_pods(evidence: ExposedEvidence) -> Problems:
     port = f"port {path.port.port} of Service {path.exposure.service} in {path.home}"
     unnamed = "repair the server at this address. List the endpoints: {kubectl} describe service {service}"
     for each in evidence.avoided:
-        name = avoided_pods.find_name(each, evidence.application.pods)
-        text = f"on {port}, the proxies avoid {avoided_pods.describe(each, name)}"
+        name = proxy_status.find_avoided_name(each, evidence.application.pods)
+        text = f"on {port}, the proxies avoid {proxy_status.describe_avoided_pod(each, name)}"
         yield Problem(text, names={"application": name}, fix="" if name else unnamed)

@@ -12,9 +12,9 @@ from meshkit.diagnosis.trace.exposed.causes.renewal import (
     list_expired,
 )
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.services.expose.namespaces import format_removal
 from meshkit.services.expose.pod import status_page
 from meshkit.services.expose.pod.proxy_names import PROXY
+from meshkit.services.expose.proxy_namespaces import format_removal
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
 APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"

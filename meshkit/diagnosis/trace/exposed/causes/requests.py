@@ -14,9 +14,9 @@ from meshkit.diagnosis.trace.exposed.causes import replicas
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, CALLER_STALLED, REQUESTS_FAILING, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.services.expose.requests import model, shared_traits
-from meshkit.services.expose.requests.model import RecordedRequest, Stage
-from meshkit.services.expose.requests.shares import add_weights
+from meshkit.services.expose.requests import recorded_requests, shared_traits
+from meshkit.services.expose.requests.recorded_requests import RecordedRequest, Stage
+from meshkit.services.expose.requests.shared_traits import add_weights
 
 MAX_SLOW = 0.03
 """A healthy path has fewer slow requests than this share."""
@@ -36,24 +36,24 @@ MIN_STAGE_SHARE = 0.6
 """The share of the bad requests that must end at one stage to name it."""
 
 HOPS: dict[Stage, Hop] = {
-    model.CALLER: "lookup",
-    model.CALLING_PROXY: "source sidecar",
-    model.BETWEEN: "network",
-    model.SERVING_PROXY: "destination sidecar",
-    model.APPLICATION: "service",
+    recorded_requests.CALLER: "lookup",
+    recorded_requests.CALLING_PROXY: "source sidecar",
+    recorded_requests.BETWEEN: "network",
+    recorded_requests.SERVING_PROXY: "destination sidecar",
+    recorded_requests.APPLICATION: "service",
 }
 PLACES: dict[Stage, str] = {
-    model.CALLER: "at the caller",
-    model.CALLING_PROXY: "in the calling proxies",
-    model.BETWEEN: "between the proxies",
-    model.SERVING_PROXY: "in the serving proxies",
-    model.APPLICATION: "in the application",
+    recorded_requests.CALLER: "at the caller",
+    recorded_requests.CALLING_PROXY: "in the calling proxies",
+    recorded_requests.BETWEEN: "between the proxies",
+    recorded_requests.SERVING_PROXY: "in the serving proxies",
+    recorded_requests.APPLICATION: "in the application",
 }
 TRAIT_STAGES: dict[str, Stage] = {
-    "caller": model.CALLER,
-    "caller_node": model.CALLER,
-    "pod": model.APPLICATION,
-    "node": model.APPLICATION,
+    "caller": recorded_requests.CALLER,
+    "caller_node": recorded_requests.CALLER,
+    "pod": recorded_requests.APPLICATION,
+    "node": recorded_requests.APPLICATION,
 }
 LIST_REQUESTS = "list the requests: {requests}"
 CHECK_NETWORK = "check the MTU and the packet filters between the proxies and the pods: {kubectl} get pods -o wide"
@@ -66,13 +66,21 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
     outcomes = evidence.outcomes
     if is_lossy(outcomes["failed"], evidence.request_count):
         result = "got no response" if outcomes["unanswered"] == outcomes["failed"] else "failed"
-        bad = [each for each in evidence.recent_requests if each.outcome in (model.FAILED, model.ABANDONED)]
+        bad = [
+            each
+            for each in evidence.recent_requests
+            if each.outcome in (recorded_requests.FAILED, recorded_requests.ABANDONED)
+        ]
         severity: Severity = "suspected" if evidence.are_callers_failing else "warning"
         yield replace(_explain(evidence, f"{_count(evidence, bad)} {result}", bad), severity=severity)
 
 
 def _find_delays(evidence: ExposedEvidence) -> Problems:
-    bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW and each.duration_s > SLOW_STEP_S]
+    bad = [
+        each
+        for each in evidence.recent_requests
+        if each.outcome == recorded_requests.SLOW and each.duration_s > SLOW_STEP_S
+    ]
     slow = min(evidence.outcomes["slow"], round(add_weights(bad)))
     is_lasting = len({int(each.age_s) for each in bad}) >= MIN_SLOW_SECONDS
     if is_lasting and slow >= MAX_SLOW * add_weights(evidence.recent_requests) and not any(_find_failures(evidence)):
@@ -90,9 +98,11 @@ def _count(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> str:
 
 def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest]) -> Problem:
     """Return a problem with the place of the bad requests, and with what they share."""
-    traits = shared_traits.find(bad, [each for each in evidence.recent_requests if each.outcome == model.OK])
+    traits = shared_traits.find(
+        bad, [each for each in evidence.recent_requests if each.outcome == recorded_requests.OK]
+    )
     stage = _find_stage(bad)
-    is_undelivered = stage == model.APPLICATION and _are_undelivered(evidence, bad)
+    is_undelivered = stage == recorded_requests.APPLICATION and _are_undelivered(evidence, bad)
     if is_undelivered:
         text += " on the way from the serving proxies to the pods"
     elif stage:
@@ -102,13 +112,13 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     if traits:
         text += f"; {traits[0].text}"
         stage = stage or TRAIT_STAGES.get(traits[0].field, "")
-    hop = "destination sidecar" if stage == model.BETWEEN and not evidence.path.crosses else HOPS.get(stage)
+    hop = "destination sidecar" if stage == recorded_requests.BETWEEN and not evidence.path.crosses else HOPS.get(stage)
     if traits and traits[0].value in map(get_name, evidence.application.pods):
         fix = f"repair or delete the pod. First read its log: {APPLICATION_LOGS}"
         return Problem(text, hop=hop, fix=fix, names={"application": traits[0].value})
     if is_undelivered:
-        return Problem(text, hop=HOPS[model.SERVING_PROXY], fix=CHECK_NETWORK)
-    is_placed = evidence.answer or stage in (model.CALLER, model.APPLICATION)
+        return Problem(text, hop=HOPS[recorded_requests.SERVING_PROXY], fix=CHECK_NETWORK)
+    is_placed = evidence.answer or stage in (recorded_requests.CALLER, recorded_requests.APPLICATION)
     return Problem(text, hop=hop, fix="" if is_placed else FIND_HOP)
 
 
@@ -116,7 +126,7 @@ def _are_undelivered(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) 
     """Return whether requests waited because pods didn't confirm them. A kernel confirms even if its program hangs."""
     pages = evidence.destination.pages.values()
     stalled = sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in pages)
-    waited = sum(each.outcome != model.FAILED for each in bad)
+    waited = sum(each.outcome != recorded_requests.FAILED for each in bad)
     return waited >= MIN_STAGE_SHARE * len(bad) and stalled >= MIN_UNDELIVERED * add_weights(bad)
 
 
@@ -133,7 +143,10 @@ def _is_explained(evidence: ExposedEvidence, finding: Finding, other: Finding) -
 
 
 def _is_in_application(evidence: ExposedEvidence) -> bool:
-    return _find_stage([each for each in evidence.recent_requests if each.outcome == model.FAILED]) == model.APPLICATION
+    return (
+        _find_stage([each for each in evidence.recent_requests if each.outcome == recorded_requests.FAILED])
+        == recorded_requests.APPLICATION
+    )
 
 
 @CAUSES.add(

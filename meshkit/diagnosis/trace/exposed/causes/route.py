@@ -7,11 +7,11 @@ from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.symptoms import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
-from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
-from meshkit.services.expose import isolation_outcomes, members
-from meshkit.services.expose.planning.configs import get_identity
-from meshkit.services.expose.planning.objects import is_own, is_own_service
-from meshkit.services.expose.planning.services import is_headless
+from meshkit.services.exports.pod.export_entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
+from meshkit.services.expose import headless_members, isolation_outcomes
+from meshkit.services.expose.planning.exposure_objects import is_own, is_own_service
+from meshkit.services.expose.planning.service_specs import is_headless
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import DRAINED, MESH_PORT, NOT_ADMITTED, POD_LABELS, PROXY
 
 HEAL = "restore the objects of the Service's release: {heal}"
@@ -136,16 +136,16 @@ def _detect_outdated_members(evidence: ExposedEvidence) -> Problems:
         return
     service = evidence.destination.services.get(exposure.service)
     if service and not evidence.path.host and is_headless(service) != exposure.headless:
-        text = f"Service {exposure.service} in {evidence.path.server} {members.describe_change(exposure)}"
+        text = f"Service {exposure.service} in {evidence.path.server} {headless_members.describe_change(exposure)}"
         yield Problem(
             text, fix="restore the Service, or delete the exposure and create it again: meshkit expose delete {name}"
         )
     if (current := evidence.destination.members.get(exposure.name)) is None:
         return
-    if missing := members.sort({*current} - {*exposure.hostnames}):
-        yield Problem(f"these members of {exposure.hostname} are not exposed: {members.describe(missing)}")
-    if gone := members.sort({*exposure.hostnames} - {*current}):
-        yield Problem(f"these exposed members of {exposure.hostname} don't exist: {members.describe(gone)}")
+    if missing := headless_members.sort({*current} - {*exposure.hostnames}):
+        yield Problem(f"these members of {exposure.hostname} are not exposed: {headless_members.describe(missing)}")
+    if gone := headless_members.sort({*exposure.hostnames} - {*current}):
+        yield Problem(f"these exposed members of {exposure.hostname} don't exist: {headless_members.describe(gone)}")
 
 
 @CAUSES.add(

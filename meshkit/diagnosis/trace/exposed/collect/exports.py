@@ -15,9 +15,9 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.names import ExposedName
 from meshkit.diagnosis.trace.exposed.path import ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.exports import reader
-from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State
-from meshkit.services.expose import members, proxy_config
+from meshkit.services.exports import export_reader
+from meshkit.services.exports.pod.export_documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State
+from meshkit.services.expose import headless_members, proxy_config
 
 EXPORT_PROBLEM = "export_problem"
 SIMILAR = 0.8
@@ -51,7 +51,7 @@ class ExportName:
 def find_paths(context: Context, origin: Place, wanted: ExportName, workload: str = "") -> list[ExposedPath]:
     """Return the paths to the named cluster. The origin's own cluster stands for all. Raise MeshkitError."""
     datacenter = find_datacenter(context, wanted.datacenter).name
-    reading = reader.read(context)
+    reading = export_reader.read(context)
     exported = (*reading.list_exports(context.federation.zone), *context.federation.controllers)
     parts = [part for each in exported for part in each.split() if wanted.is_for(part)]
     if not parts:
@@ -112,7 +112,7 @@ def explain_port(context: Context, paths: Sequence[ExposedPath], port: int) -> N
     if not paths or not paths[0].conflicts:
         return
     name = paths[0].exposure.full_name
-    for datacenter, state in reader.read(context).states.items():
+    for datacenter, state in export_reader.read(context).states.items():
         entries = [each for each in state.entries.get(datacenter, ()) if each.full_name == name]
         conflicts = [each for each in state.problems if (each.export, each.reason) == (name, "PortConflict")]
         if conflicts and any(each.port == port for entry in entries for each in entry.ports):
@@ -124,7 +124,7 @@ def explain_port(context: Context, paths: Sequence[ExposedPath], port: int) -> N
 
 def find_similar(context: Context, namespace: str, name: str) -> Exposure | None:
     """Return the exposed or exported Service that a mistyped name may mean. An empty namespace stands for all."""
-    shared = (*reader.read(context).list_exports(context.federation.zone), *context.federation.exposures)
+    shared = (*export_reader.read(context).list_exports(context.federation.zone), *context.federation.exposures)
     known = {
         word: each
         for each in shared
@@ -141,12 +141,14 @@ def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Ex
         raise UsageError(f"several exports have the name {wanted.name}", f"use one of: {', '.join(names)}")
     if chosen := [each for each in parts if wanted.member in ("", each.member, each.pod_hostname)]:
         return chosen
-    known = members.describe(parts[0].hostnames) or "none"
+    known = headless_members.describe(parts[0].hostnames) or "none"
     text = f"{parts[0].full_name} has no member {wanted.member}; its members are: {known}"
     raise UsageError(text, f"leave out the member: meshkit trace {origin} {names[0]}")
 
 
-def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportName, datacenters: Iterable[str]) -> None:
+def _explain_absence(
+    context: Context, reading: export_reader.Reading, wanted: ExportName, datacenters: Iterable[str]
+) -> None:
     """Raise MeshkitError if one of these datacenters reports a problem of the export."""
     name = f"{wanted.namespace}/{wanted.name}"
     for datacenter in datacenters:
@@ -156,12 +158,12 @@ def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportNa
             raise UnusableExportError(f"ServiceExport {name} has no effect: {problems[0].text}", hint, scope=datacenter)
 
 
-def _list_conflicts(reading: reader.Reading, exposure: Exposure) -> tuple[str, ...]:
+def _list_conflicts(reading: export_reader.Reading, exposure: Exposure) -> tuple[str, ...]:
     own = (each for state in reading.states.values() for each in state.problems if each.export == exposure.full_name)
     return tuple(sorted({each.text for each in own if each.reason.endswith("Conflict")}))
 
 
-def _find_obstacle(context: Context, reading: reader.Reading, datacenter: str, exposure: Exposure) -> Obstacle:
+def _find_obstacle(context: Context, reading: export_reader.Reading, datacenter: str, exposure: Exposure) -> Obstacle:
     entries = (each for listed in reading.states[datacenter].entries.values() for each in listed)
     if any(
         each.clusters and datacenter not in each.clusters for each in entries if each.full_name == exposure.full_name

@@ -10,7 +10,7 @@ from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.diagnosis.trace.engine.result import PathService
-from meshkit.services.expose.planning.objects import is_own, is_own_service
+from meshkit.services.expose.planning.exposure_objects import is_own, is_own_service
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, POD_LABELS, PROXY
 from meshkit.services.expose.pod.proxy_view import Import
 

@@ -25,19 +25,12 @@ from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.observe import CONSUL_READS
-from meshkit.services.exports.pod.inventory import get_full_name
-from meshkit.services.expose import (
-    collected_statuses,
-    isolation_outcomes,
-    member_records,
-    members,
-    proxy_config,
-    proxy_status,
-)
-from meshkit.services.expose.namespaces import read_absence
+from meshkit.services.exports.pod.watched_objects import get_full_name
+from meshkit.services.expose import headless_members, isolation_outcomes, proxy_config, proxy_status
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SELECTOR
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.status_page import ProxyStatus
+from meshkit.services.expose.proxy_namespaces import read_absence
 
 READ_S = 10.0
 RELOAD_S = 1.0
@@ -50,7 +43,7 @@ class _ClusterReads:
     """Reads what all namespaces of a cluster share, only once. The argument of each function is the datacenter."""
 
     def __init__(self, context: Context, places: Sequence[Place]) -> None:
-        self.statuses = Once(partial(collected_statuses.read, context, places))
+        self.statuses = Once(partial(proxy_status.collect_statuses, context, places))
         self.lost_nodes = Once(partial(_find_lost_nodes, context))
         self.intentions = Once(lambda name: context.consul(name).config_entries(INTENTIONS))
         self.consul_turns = Once(lambda _: threading.Semaphore(CONSUL_READS))
@@ -123,13 +116,15 @@ def _has_started(side: Proxies, pod: Pod) -> bool:
 
 
 def _read_members(context: Context, served: Iterable[Exposure]) -> dict[str, dict[str, str]]:
-    found = {each.name: members.read_problems(context, each) for each in served}
+    found = {each.name: headless_members.read_problems(context, each) for each in served}
     return {name: problems for name, problems in found.items() if problems is not None}
 
 
 def _read_records(context: Context, place: Place, called: Iterable[Exposure]) -> dict[str, dict[str, str]]:
     dc = context.get_cluster(place.datacenter)
-    return {each.name: member_records.read(context.kube[dc.name], dc, place.namespace, each) for each in called}
+    return {
+        each.name: headless_members.read_records(context.kube[dc.name], dc, place.namespace, each) for each in called
+    }
 
 
 def _find_lost_nodes(context: Context, datacenter: str) -> tuple[LostNode, ...]:

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.exposed.names import ExposedName, Origin
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.mesh.collect.gather import READ_END_S
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.expose import members
+from meshkit.services.expose import headless_members
 
 MAX_MEMBERS = 16
 """The most members that one trace calls."""
@@ -124,7 +124,7 @@ def _choose_members(exposure: Exposure, member: str, source: Origin, server: Pla
         hint = f"leave out the member: meshkit trace {source} {server}/{exposure.hostname}"
         raise UsageError(f"{exposure.hostname} is not headless", hint)
     if not parts:
-        known = members.describe(exposure.hostnames) or "none"
+        known = headless_members.describe(exposure.hostnames) or "none"
         text = f"{exposure.hostname} has no exposed member {member}".rstrip()
         hint = "correct the name, or add the Service's current members: meshkit federate"
         raise UsageError(f"{text}; its members are: {known}", hint)

@@ -9,8 +9,8 @@ from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.exposed.collect.steps import Paths
 from meshkit.diagnosis.trace.exposed.evidence import RECORD, ExposedEvidence
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.requests import reader
-from meshkit.services.expose.requests.model import Record
+from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests.recorded_requests import Record
 
 PERIOD_S = 60.0
 
@@ -20,7 +20,7 @@ def read(context: Context, found: Paths, is_wanted: Callable[[ExposedEvidence], 
     exposures = {each.path.exposure for each in found if is_wanted(each)}
     if not exposures:
         return found
-    record = reader.read(context, exposures, since_s=PERIOD_S)
+    record = record_reader.read(context, exposures, since_s=PERIOD_S)
     return [_add(each, record) if is_wanted(each) else each for each in found]
 
 

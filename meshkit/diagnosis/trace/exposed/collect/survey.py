@@ -17,15 +17,15 @@ from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.mesh.federation.context import Context
-from meshkit.services.exports import reader
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.exports import export_reader
+from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 from meshkit.services.expose.proxy_config import find_places
 
 
 def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
     """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
-    exports = reader.read(context)
+    exports = export_reader.read(context)
     context = exports.add_to(context)
     found = read_paths(context)
     if deep:

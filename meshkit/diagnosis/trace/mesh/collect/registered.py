@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.mesh.collect import clusters
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.planning.configs import PREFIX
+from meshkit.services.expose.planning.site_configs import PREFIX
 
 CODES = frozenset({"health_critical", "sidecar_missing", "sidecar_address_stale", "sidecar_down"})
 """Causes that need no evidence other than the catalog and pods."""

@@ -14,7 +14,7 @@ from meshkit.mesh.consul import consul_names
 from meshkit.mesh.consul.config_entries import GATEWAY_NAME
 from meshkit.mesh.federation.charts.official.login_selector import KEY, RESERVED_NAMES
 from meshkit.mesh.federation.datacenter_values import consul_values
-from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.planning.site_configs import get_identity
 
 
 def pass_through_shell(injector: dict[str, Any]) -> list[str]:

@@ -1,1 +1,0 @@
-"""Capture packets at the mesh gateways of a datacenter."""

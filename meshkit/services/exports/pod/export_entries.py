@@ -1,0 +1,250 @@
+"""Turn a ServiceExport and its Service into an entry, or explain why that isn't possible."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value
+from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.services.exports.pod.export_documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
+from meshkit.services.exports.pod.watched_objects import PROPERTIES, Inventory
+from meshkit.services.expose.planning import service_specs
+from meshkit.services.expose.planning.site_configs import ENDPOINT_RANGES, ControllerSettings
+from meshkit.services.expose.pod.proxy_names import SERVICE_LABEL
+from meshkit.services.expose.pod.proxy_view import get_hostname, is_within
+
+ALLOWED_ANNOTATION = "meshkit.dev/allow-namespaces"
+CLUSTERS_ANNOTATION = "meshkit.dev/clusters"
+RANGES_ANNOTATION = "meshkit.dev/allow-ranges"
+AVOID_ANNOTATION = "meshkit.dev/avoid-failing-pods"
+OWN_PREFIX = "meshkit.dev/"
+NOT_ALLOWED = "NamespaceNotAllowed"
+
+MAX_PORT = 65535
+MAX_NAMES = 50
+MAX_METADATA_BYTES = 4096
+"""Limits for the lists in annotations and for exported metadata, which every cluster stores."""
+
+# https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set
+DNS_LABEL = re.compile(r"[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?")
+LABEL_VALUE = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
+LABEL_KEY = re.compile(rf"(?:(?=[^/]{{1,253}}/){DNS_LABEL.pattern}(?:\.{DNS_LABEL.pattern})*/)?{LABEL_VALUE.pattern}")
+
+
+class RefusedError(Exception):
+    """A ServiceExport can't be served as written. With ``ends_export``, its last valid version doesn't stay either."""
+
+    def __init__(self, reason: str, text: str, *, ends_export: bool = False) -> None:
+        super().__init__(text)
+        self.reason = reason
+        self.text = text
+        self.ends_export = ends_export
+
+
+def create_entry(
+    settings: ControllerSettings,
+    export: Manifest,
+    service: Manifest | None,
+    stateful_sets: Sequence[Manifest],
+    slices: Sequence[Manifest],
+) -> Entry:
+    """Return the entry of a ServiceExport, or raise RefusedError. The last arguments come from ``find_pods``."""
+    metadata = export["metadata"]
+    namespace = metadata["namespace"]
+    if not settings.admits(namespace):
+        text = f"namespace {namespace} may not export Services; ask the operator to add it to exportNamespaces"
+        raise RefusedError(NOT_ALLOWED, text, ends_export=True)
+    if service is None:
+        text = f"namespace {namespace} has no Service {metadata['name']}; give the ServiceExport its Service's name"
+        raise RefusedError("NoService", text, ends_export=True)
+    spec = service["spec"]
+    _check_service(spec)
+    if not spec.get("selector"):
+        _check_endpoints(settings, namespace, slices)
+    annotations = metadata.get("annotations") or {}
+    _check_annotations(annotations)
+    is_headless = service_specs.is_headless(service)
+    members = _list_members(stateful_sets, slices) if is_headless else {}
+    if len(members) > service_specs.MAX_MEMBERS:
+        text = f"a headless Service can have {service_specs.MAX_MEMBERS} pods; scale it down, or give it a cluster IP"
+        raise RefusedError("TooLarge", text)
+    return Entry(
+        cluster=settings.site.datacenter,
+        namespace=namespace,
+        name=metadata["name"],
+        created=metadata["creationTimestamp"],
+        type=HEADLESS if is_headless else CLUSTER_SET_IP,
+        ports=[
+            _create_port(port, target=_find_target(spec, port, stateful_sets, slices) if is_headless else 0)
+            for port in spec["ports"]
+        ],
+        properties={key: spec[key] for key in PROPERTIES if key in spec},
+        labels=_read_labels(export),
+        annotations=_read_metadata(export, "exportedAnnotations"),
+        members=members,
+        allowed=_read_names(annotations, ALLOWED_ANNOTATION),
+        clusters=_read_clusters(settings, annotations),
+        allowed_ranges=_read_ranges(annotations),
+        keeps_failing_pods=annotations.get(AVOID_ANNOTATION) == "false",
+        has_manual_endpoints=not spec.get("selector"),
+    )
+
+
+def refresh(settings: ControllerSettings, entry: Entry, export: Manifest, service: Manifest, found: Inventory) -> Entry:
+    """Return the last valid entry of a refused export, with its current pods and without callers that were removed."""
+    annotations = export["metadata"].get("annotations") or {}
+    with suppress(RefusedError):
+        allowed = _read_names(annotations, ALLOWED_ANNOTATION)
+        entry = replace(entry, allowed=[name for name in entry.allowed if name in allowed])
+    with suppress(RefusedError):
+        entry = replace(entry, clusters=_read_clusters(settings, annotations) or entry.clusters)
+    with suppress(RefusedError):
+        ranges = _read_ranges(annotations)
+        entry = replace(entry, allowed_ranges=[each for each in entry.allowed_ranges if each in ranges])
+    entry = replace(entry, has_manual_endpoints=not service["spec"].get("selector"))
+    current = _list_members(*find_pods(service, found))
+    known_first = sorted(current, key=lambda name: name not in entry.members)
+    return replace(entry, members={name: current[name] for name in sorted(known_first[: len(entry.members)])})
+
+
+def _check_service(spec: Manifest) -> None:
+    reason = "InvalidServiceType"
+    if spec.get("type") == "ExternalName":
+        text = "the Service has the type ExternalName; to reach a host, ask the operator for meshkit expose --host"
+    elif spec.get("selector") == PROXY_LABELS:
+        text = "the Service leads to the proxies of an exposure; export a Service that selects the application's pods"
+    elif "IPv4" not in spec.get("ipFamilies", ["IPv4"]):
+        text = "the proxies reach pods only over IPv4; add IPv4 to the Service's ipFamilies"
+    elif all(port.get("protocol", "TCP") != "TCP" for port in spec.get("ports") or ()):
+        reason = "NoTCPPort"
+        text = "the mesh carries only TCP; add a TCP port to the Service"
+    else:
+        return
+    raise RefusedError(reason, text, ends_export=True)
+
+
+def _check_endpoints(settings: ControllerSettings, namespace: str, slices: Sequence[Manifest]) -> None:
+    """Refuse addresses that the operator has not allowed, because the proxies can reach other teams' pods."""
+    ranges = settings.site.options.get(ENDPOINT_RANGES, {}).get(namespace, ())
+    key = f"exportEndpoints.{namespace} in mesh.yaml"
+    if not ranges:
+        text = f"the Service has no selector; add one, or ask the operator to add its addresses to {key}"
+        raise RefusedError("InvalidServiceType", text, ends_export=True)
+    for address in (endpoint["addresses"][0] for each in slices for endpoint in each.get("endpoints") or ()):
+        if not is_within(address, ranges):
+            text = f"the endpoint {address} is not allowed; remove it, or ask the operator to add it to {key}"
+            raise RefusedError("EndpointNotAllowed", text, ends_export=True)
+
+
+def _check_annotations(annotations: Mapping[str, str]) -> None:
+    """Refuse a mistyped key, which would otherwise open the Service to all clusters."""
+    known = (ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION, RANGES_ANNOTATION, AVOID_ANNOTATION)
+    for key in annotations:
+        if key.lower().startswith("meshkit") and key not in known:
+            raise RefusedError("InvalidAnnotation", f"unknown annotation {key}; use one of: {', '.join(known)}")
+    if annotations.get(AVOID_ANNOTATION, "true") not in ("true", "false"):
+        raise RefusedError("InvalidAnnotation", f'invalid annotation {AVOID_ANNOTATION}; use "true" or "false"')
+
+
+def _read_ranges(annotations: Mapping[str, str]) -> list[str]:
+    """Accept only canonical CIDRs, because the API server would refuse the policy of all teams."""
+    if RANGES_ANNOTATION not in annotations:
+        return []
+    ranges = sorted({each.strip() for each in annotations[RANGES_ANNOTATION].split(",")})
+    hint = f"list 1 to {MAX_NAMES} IPv4 CIDRs such as 10.0.0.0/24, with commas"
+    with suppress(ValueError):
+        canonical = [str(IPv4Network(each, strict=False)) for each in ranges]
+        if canonical != ranges:
+            hint = next(f"replace {old} with {new}" for old, new in zip(ranges, canonical, strict=True) if old != new)
+        elif len(ranges) <= MAX_NAMES:
+            return ranges
+    raise RefusedError("InvalidAnnotation", f"invalid annotation {RANGES_ANNOTATION}; {hint}")
+
+
+def _read_names(annotations: Mapping[str, str], key: str) -> list[str]:
+    if key not in annotations:
+        return []
+    names = sorted({each.strip() for each in annotations[key].split(",")})
+    if len(names) > MAX_NAMES or not all(map(DNS_LABEL.fullmatch, names)):
+        text = f"invalid annotation {key}; list 1 to {MAX_NAMES} names in lowercase, with commas and without patterns"
+        raise RefusedError("InvalidAnnotation", text)
+    return names
+
+
+def _read_clusters(settings: ControllerSettings, annotations: Mapping[str, str]) -> list[str]:
+    names = _read_names(annotations, CLUSTERS_ANNOTATION)
+    if names and set(names).isdisjoint(settings.clusters):
+        text = f"{CLUSTERS_ANNOTATION} names no cluster of the federation; use some of: {', '.join(settings.clusters)}"
+        raise RefusedError("InvalidAnnotation", text)
+    return names
+
+
+def _read_labels(export: Manifest) -> dict[str, str]:
+    labels = _read_metadata(export, "exportedLabels")
+    for key, value in labels.items():
+        if value and not LABEL_VALUE.fullmatch(value):
+            text = f"invalid value for {key} in exportedLabels; use up to 63 letters, digits, dots and dashes"
+            raise RefusedError("InvalidMetadata", text)
+    return labels
+
+
+def _read_metadata(export: Manifest, name: str) -> dict[str, str]:
+    found: dict[str, str] = get_value(export, f"spec.{name}") or {}
+    if len(json.dumps(found)) > MAX_METADATA_BYTES:
+        raise RefusedError("InvalidMetadata", f"{name} is too large; shorten it to {MAX_METADATA_BYTES} bytes")
+    for key in found:
+        if not LABEL_KEY.fullmatch(key) or key.startswith(OWN_PREFIX):
+            raise RefusedError("InvalidMetadata", f"the key {key!r} in {name} is invalid or reserved; remove it")
+    return found
+
+
+def _create_port(port: Manifest, *, target: int) -> Port:
+    return Port(
+        name=port.get("name", ""),
+        port=port["port"],
+        protocol=port.get("protocol", "TCP"),
+        app_protocol=port.get("appProtocol", ""),
+        target=target,
+    )
+
+
+def find_pods(service: Manifest | None, found: Inventory) -> tuple[list[Manifest], list[Manifest]]:
+    """Return the StatefulSets and the EndpointSlices of a Service, if it is headless or has no selector."""
+    has_selector = bool(service and service["spec"].get("selector"))
+    if not service or (has_selector and not service_specs.is_headless(service)):
+        return [], []
+    own = (service["metadata"]["namespace"], get_name(service))
+    named = (
+        each
+        for each in found["stateful sets"]
+        if (each["metadata"]["namespace"], each["spec"].get("serviceName")) == own
+    )
+    slices = [
+        each
+        for each in found["members" if has_selector else "manual slices"]
+        if (each["metadata"]["namespace"], get_labels(each)[SERVICE_LABEL]) == own and each["addressType"] == "IPv4"
+    ]
+    return service_specs.select_stateful_sets(service, named) if has_selector else [], slices
+
+
+def _find_target(spec: Manifest, port: Manifest, stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> int:
+    listed = (each for found in slices for each in found.get("ports") or ())
+    numbers = (each.get("port") or 0 for each in listed if each.get("name", "") == port.get("name", ""))
+    in_pods = (number for number in numbers if 0 < number <= MAX_PORT)
+    templates = [each["spec"]["template"] for each in stateful_sets]
+    declared = service_specs.find_target(port, templates) if spec.get("selector") else 0
+    return declared or min(in_pods, default=0)
+
+
+def _list_members(stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> dict[str, bool]:
+    """Return whether each member is ready. Those of StatefulSets keep their addresses while they have no pods."""
+    members = {name: False for each in stateful_sets for name in service_specs.list_hostnames(each)}
+    for endpoint in (each for found in slices for each in found.get("endpoints") or ()):
+        name = get_hostname(endpoint)
+        members[name] = members.get(name) or get_value(endpoint, "conditions.ready") is not False
+    return {name: members[name] for name in sorted(members) if DNS_LABEL.fullmatch(name)}

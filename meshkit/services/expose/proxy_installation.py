@@ -1,0 +1,301 @@
+"""Install, update and remove the proxies of a federation's exposures.
+
+A run lists the namespaces in the index, creates their tokens, and writes their objects. It registers each namespace's
+proxies in Consul's catalog, from which the mesh gateways get their routes. Then it passes on the traffic rules, writes
+the intentions, removes unused proxies, and waits until the others have applied their configuration.
+
+meshkit creates no namespace for a team, except in the new clusters of a recovery, where no user can have deleted it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from functools import partial
+
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.changes import Change
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.client_protocols import Consul, Ref
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.pod_problems import PodError, get_unready_reason
+from meshkit.clusters.procedures import Step
+from meshkit.clusters.protected_objects import is_own_secret
+from meshkit.mesh.consul import capabilities
+from meshkit.mesh.federation import server_policy
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.server_versions import find_oldest_version
+from meshkit.probes.pod.expected_exposures import INDEX
+from meshkit.services.expose import (
+    proxy_admission,
+    proxy_config,
+    proxy_credentials,
+    proxy_index,
+    proxy_namespaces,
+    proxy_status,
+    proxy_updates,
+    traffic_rules,
+)
+from meshkit.services.expose.planning.site_configs import get_identity
+from meshkit.services.expose.pod import status_page
+from meshkit.services.expose.pod.consul_tasks import create_writes
+from meshkit.services.expose.pod.proxy_names import PROXY, RULES, SELECTOR
+from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.expose.proxy_objects import OWN_KINDS
+
+TASK = "exposures"
+
+
+def is_needed(context: Context) -> bool:
+    """Return whether the federation has exposures, or proxies that an interrupted run has left."""
+    if context.federation.all_exposures:
+        return True
+    return any(context.try_each(partial(proxy_index.read, context))[0].values())
+
+
+def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ...]:
+    """Return the changes of Kubernetes objects, and warn of the namespaces that can't get them.
+
+    Raise UsageError if a change would overwrite an object of the user in a ``required`` namespace.
+    """
+    check_shared_namespace(context.federation)
+
+    def find_changes(place: Place) -> list[Change]:
+        dc = context.get_cluster(place.datacenter)
+        for text in proxy_config.list_policy_warnings(context.federation, dc, place):
+            context.observe(Note(f"warning: {text}", dc.name))
+        return proxy_updates.describe(context, place)
+
+    unused = list_unused(context)
+    changes = [Change("delete", f"proxies in namespace {each.namespace}", each.datacenter) for each in unused]
+    changes += proxy_updates.describe_removal(context, unused)
+    changes += filter(None, context.each(partial(server_policy.find_change, context)).values())
+    # In a dry run, an earlier step has only planned the shared namespace.
+    absent = proxy_namespaces.find_absent(context, find_places(context.federation.exposures))
+    proxy_namespaces.warn_of_absent(context, absent)
+    places = [place for place in find_places(context.federation.all_exposures) if place not in absent]
+    found, errors = proxy_namespaces.try_each(context, find_changes, places)
+    proxy_namespaces.report(context, errors, required)
+    changes += [change for each in found.values() for change in each]
+    return (*changes, Change("verify", "tokens, intentions and pods of the proxies"))
+
+
+def act(context: Context, required: Collection[Place] | None = None) -> None:
+    """Bring all proxies to the desired state, and wait until the ``required`` ones use it.
+
+    By default, wait for all proxies, but require only the shared ones. ``context.skipped`` gets the other errors.
+    """
+    places = find_places(context.federation.all_exposures)
+    shared = list(filter(context.federation.is_shared, places))
+    awaited = places if required is None else required
+    required = shared if required is None else required
+    context.each(lambda dc: proxy_index.add(context, dc, places))
+    context.each(partial(server_policy.update, context))
+    proxy_credentials.write_tokens(context)
+    absent = proxy_namespaces.find_absent(context, places)
+    proxy_namespaces.warn_of_absent(context, {place: absent[place] for place in shared if place in absent})
+    present = [place for place in places if place not in absent]
+    addresses, errors = proxy_namespaces.try_each(context, partial(proxy_updates.install, context), present)
+    call_each(lambda place: _register(context.consul(place.datacenter), place, addresses[place]), addresses)
+    copies = traffic_rules.read(context)
+    rules = traffic_rules.store(context, copies, copies.newest.limit_to(context.federation))
+    errors = traffic_rules.pass_on(context, copies, rules) | errors
+    proxy_credentials.write_intentions(context)
+    proxy_credentials.delete_unused_tokens(context)
+    for found in context.each(partial(_remove_unused, context)).values():
+        errors |= found
+    proxy_namespaces.report(context, errors, required)
+    updated = [place for place in addresses if place in awaited and place not in errors]
+    _, errors = proxy_namespaces.try_each(context, partial(_wait, context), updated)
+    proxy_namespaces.report(context, errors, required)
+
+
+STEP = Step(
+    name=TASK,
+    result="the proxies of exposed Services are up to date",
+    plan=plan,
+    act=act,
+    expected_s=12,
+    describe_gaps=proxy_namespaces.describe_skipped,
+)
+
+
+def find_required(context: Context, exposed: Sequence[Exposure], named: Collection[Place] = ()) -> list[Place]:
+    """Return the namespaces that a change of these exposures must reach.
+
+    Skip a caller whose proxies are already unready, unless the command names it, or no other caller remains.
+    """
+
+    def check(place: Place) -> None:
+        found = context.kube[place.datacenter].get(Ref("Deployment", PROXY, place.namespace))
+        if found and (reason := get_unready_reason(found, "proxy pod")):
+            raise MeshkitError(reason, hint="find the cause: meshkit check")
+
+    places = proxy_namespaces.list_present(context, find_places(exposed))
+    servers = {place for each in exposed for place in each.servers}
+    _, errors = proxy_namespaces.try_each(context, check, sorted({*places} - servers - {*named}))
+    if not any(place in places and place not in errors for each in exposed for place in each.callers):
+        errors = {}
+    for place in places:
+        context.skipped.pop(place, None)  # an earlier release of the same command may have skipped it
+    proxy_namespaces.report(context, errors)
+    return [place for place in places if place not in errors]
+
+
+def list_unused(context: Context) -> list[Place]:
+    """Return the namespaces that may still have proxies, but no longer need them."""
+    return [place for found in context.each(partial(_find_unused, context)).values() for place in found]
+
+
+def check_shared_namespace(federation: Federation) -> None:
+    """Raise UsageError if an exposure needs proxies of its own in the namespace of the shared proxies."""
+    for each in federation.exposures:
+        for place in filter(federation.is_shared, find_places([each])):
+            text = f"the exposure {each.full_name} uses {place}, which ServiceExports need for themselves"
+            raise UsageError(text, "use another namespace for the exposure")
+
+
+def remove_all(context: Context, dc: Datacenter) -> None:
+    """Remove all proxies and imported Services from a cluster, without Consul."""
+    errors = _uninstall_each(context, proxy_index.read(context, dc))
+    proxy_namespaces.raise_all([*errors.values()])
+    for name in (RULES, INDEX):
+        if context.kube[dc.name].get(ref := Ref("ConfigMap", name, dc.namespace)):
+            context.kube[dc.name].delete(ref)
+
+
+def _wait(context: Context, place: Place) -> None:
+    dc = context.get_cluster(place.datacenter)
+
+    def pending() -> str:
+        found = context.kube[dc.name].get(Ref("Deployment", PROXY, place.namespace))
+        if found is None and (absence := proxy_namespaces.read_absence(context, place)):
+            proxy_namespaces.warn_of_absent(context, {place: absence})
+            return ""
+        if reason := get_unready_reason(found, "proxy pod"):
+            return f"{reason} in namespace {place.namespace}"
+        config = proxy_config.read_config(context, place)
+        is_shared = context.federation.is_shared(place)
+        if is_shared and config.get("settings") != proxy_config.describe_controller(context.federation, dc).digest:
+            return f"the controller in namespace {place.namespace} has not applied its settings yet"
+        pages = proxy_status.read_pods(context, place)
+        if old := [pod for pod, page in pages.items() if page["config"] != config["digest"] or page["unapplied"]]:
+            return f"pod {old[0]} has not applied its configuration yet"
+        for pod, page in pages.items():  # the cache makes a pod ready without Consul
+            error = page["errors"].get("consul")
+            if error and status_page.classify_error("consul", error) != status_page.CANNOT_SIGN:
+                return f"pod {pod} can't read from Consul: {error}"
+        has_old_pods = any(page.get("has_old_pods") for page in pages.values())
+        return "old proxy pods still finish their connections" if has_old_pods else ""
+
+    there = context.limit_to(replace(dc, namespace=place.namespace))
+    hint = f"read the proxies' logs: {kubectl(dc.context, place.namespace)} logs -l {SELECTOR} --all-containers"
+    try:
+        there.wait(TASK, str(place), pending, hint=hint, pods={dc.name: SELECTOR})
+    except PodError as error:
+        if proxy_admission.REFUSAL.search(error.text):
+            error.hint = proxy_admission.create_hint(context, place)
+        raise
+
+
+def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
+    """Return the namespaces to clear. Shared proxies stay listed until ``federate`` has removed their controller."""
+    unused = {*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)}
+    shared = Place(dc.name, SHARED_NAMESPACE)
+    if shared in unused and context.kube[dc.name].get(Ref("ServiceAccount", CONTROLLER, SHARED_NAMESPACE)):
+        unused.remove(shared)
+    return sorted(unused)
+
+
+def _remove_unused(context: Context, dc: Datacenter) -> proxy_namespaces.Errors:
+    """Return the errors of the namespaces that keep their proxies. These stay listed for a later run."""
+    unused = _find_unused(context, dc)
+    errors = _uninstall_each(context, unused)
+    removed = {*unused} - errors.keys()
+    for place in sorted(removed):
+        context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
+    if removed:
+        proxy_index.write(context, dc, set(proxy_index.read(context, dc)) - removed)
+    return errors
+
+
+def _uninstall_each(context: Context, places: Collection[Place]) -> proxy_namespaces.Errors:
+    """Leave a namespace that is being deleted to Kubernetes, because its pods may never end."""
+    return proxy_namespaces.try_each(
+        context, partial(uninstall, context), proxy_namespaces.list_present(context, places)
+    )[1]
+
+
+def uninstall(context: Context, place: Place) -> None:
+    """Delete a namespace's proxies. Keep their NetworkPolicy until they have ended."""
+    kube = context.kube[place.datacenter]
+
+    def delete(kind: str) -> None:
+        for each in kube.list_metadata(kind, place.namespace, selector=SELECTOR):
+            if kind != "Secret" or is_own_secret(each):  # a user's copy has the same labels
+                kube.delete(Ref(kind, each["name"], place.namespace))
+
+    proxy_updates.clear_services(context, place)
+    for kind in OWN_KINDS:
+        delete(kind)
+    context.wait(
+        TASK,
+        place.datacenter,
+        lambda: "proxies not ended yet" if proxy_status.list_pods(context, place, ending=True) else "",
+    )
+    delete("NetworkPolicy")
+
+
+def _register(consul: Consul, place: Place, address: str) -> None:
+    """Register the address of the proxies' Service, which stays valid while pods come and go."""
+    preliminary, final = create_writes(get_identity(place), address)
+    version = find_oldest_version(consul.lan_members(), place.datacenter)
+    if capabilities.EVENTS_AFTER_COMMIT.is_missing_in(version):
+        consul.register(preliminary)
+    consul.register(final)
+
+
+def _find_lost_namespaces(context: Context) -> list[Place]:
+    """Return the missing namespaces of new clusters. Omit exposures that users have abandoned in the other clusters."""
+    absent = proxy_namespaces.find_absent(context, find_places(context.federation.exposures))
+    listed = {place for found in context.each(partial(proxy_index.read, context)).values() for place in found}
+    deleted = listed & absent.keys()  # a new cluster lists no namespaces yet
+    used = []
+    for each in context.federation.exposures:
+        groups = ({*each.servers}, {*each.callers}, listed & {*each.servers, *each.callers})
+        if not any(places and places <= deleted for places in groups):
+            used.append(each)
+    return [
+        place for place in find_places(used) if place not in listed and absent.get(place) == proxy_namespaces.MISSING
+    ]
+
+
+def _plan_namespaces(context: Context) -> tuple[Change, ...]:
+    return tuple(
+        Change("create", f"namespace {each.namespace}", each.datacenter) for each in _find_lost_namespaces(context)
+    )
+
+
+def _create_namespaces(context: Context) -> None:
+    def create(place: Place) -> None:
+        # The namespace belongs to its team, so it gets none of meshkit's labels.
+        manifest = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": place.namespace}}
+        context.kube[place.datacenter].create(manifest)
+        context.observe(Note(f"created namespace {place.namespace} for its proxies", place.datacenter))
+
+    # The step for the proxies warns of a namespace that a cluster has refused.
+    proxy_namespaces.try_each(context, create, _find_lost_namespaces(context))
+
+
+RECOVER_NAMESPACES = Step(
+    name="namespaces",
+    result="prepared the namespaces of exposures",
+    plan=_plan_namespaces,
+    act=_create_namespaces,
+    expected_s=1,
+    is_independent=True,
+)
+"""A step that must run before those for proxies."""

@@ -1,0 +1,347 @@
+"""Measure the traffic of exposed Services: read the proxies' counters repeatedly, and turn increases into rates.
+
+A ``Sample`` has the counters of all proxies in a namespace, which are totals since each Envoy's start. A ``Meter``
+subtracts each pod's previous reading, so that pods can start, restart and end during a measurement. The result is a
+``Flow`` for each calling datacenter, port and serving datacenter.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from statistics import mean
+from typing import Literal
+
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.kubernetes import is_ready
+from meshkit.base.model.exposure import Place
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.proxy_names import COUNTERS, READY
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import AvoidedPod, Outcomes
+
+
+@dataclass(frozen=True)
+class Counts:
+    """What callers have sent and received. ``times_ms`` has the number of requests for each duration."""
+
+    requests: int = 0
+    errors: int = 0
+    sent_bytes: int = 0
+    received_bytes: int = 0
+    times_ms: Counter[float] = field(default_factory=Counter, repr=False)
+    resets: int = 0
+    """The TCP connections that were reset or cut, which the other end saw as a normal end."""
+    abandoned: int = 0
+    """The requests whose callers left before a response. ``requests`` doesn't include them."""
+
+    @property
+    def numbers(self) -> dict[str, int]:
+        """Return the counters by name."""
+        return {name: getattr(self, name) for name in COUNTERS}
+
+    @property
+    def error_share(self) -> float | None:
+        """Return the share of failed requests, or None without requests. A stream can fail in a later window."""
+        return self.errors / max(self.requests, self.errors) if self.requests or self.errors else None
+
+    @property
+    def abandoned_share(self) -> float | None:
+        """Return the share of abandoned requests, or None without any request."""
+        started = self.requests + self.abandoned
+        return self.abandoned / started if started else None
+
+    @property
+    def lost(self) -> int:
+        """Return the number of failed or abandoned requests."""
+        return self.errors + self.abandoned
+
+    @property
+    def lost_share(self) -> float | None:
+        """Return the share of failed or abandoned requests, or None without any request."""
+        started = max(self.requests, self.errors) + self.abandoned
+        return self.lost / started if started else None
+
+    def __add__(self, other: Counts) -> Counts:
+        numbers = {name: value + getattr(other, name) for name, value in self.numbers.items()}
+        return Counts(**numbers, times_ms=self.times_ms + other.times_ms)
+
+    def subtract(self, earlier: Counts) -> Counts:
+        """Return the increase since an earlier reading. If a counter has decreased, all have restarted at zero."""
+        numbers = {name: value - getattr(earlier, name) for name, value in self.numbers.items()}
+        return self if min(numbers.values()) < 0 else Counts(**numbers, times_ms=self.times_ms - earlier.times_ms)
+
+    def get_quantile_s(self, share: float) -> float | None:
+        """Return the time within which a share of the requests ended, or None without requests."""
+        if not self.requests:
+            return None
+        left = share * self.times_ms.total()
+        for time_ms, number in sorted(self.times_ms.items()):
+            left -= number
+            if left <= 0:
+                return time_ms / 1e3
+        return None
+
+
+@dataclass(frozen=True)
+class Flow:
+    """The traffic from the callers in one datacenter to a service's port in one datacenter.
+
+    ``window`` was counted during the measurement, and ``total`` since the start of the running proxies.
+    Rates are None until a proxy has been read twice. ``is_chosen`` is whether new requests take this path.
+    """
+
+    service: str
+    port: int
+    source: str
+    destination: str
+    protocol: str = "http"
+    state: str = READY
+    is_chosen: bool = True
+    rtt_s: float | None = None
+    window: Counts = field(default_factory=Counts)
+    total: Counts = field(default_factory=Counts)
+    requests_per_second: float | None = None
+    sent_bytes_per_second: float | None = None
+    received_bytes_per_second: float | None = None
+    estimated_monthly_usd: float | None = None
+    is_supplement: bool = False
+    """Whether this is only what serving or unready proxies have counted for the callers."""
+    can_count_abandoned: bool = True
+    """False if a proxy runs meshkit 0.3.0 or earlier."""
+
+    @property
+    def key(self) -> tuple[str, int, str, str]:
+        """Return the values that identify the flow."""
+        return self.service, self.port, self.source, self.destination
+
+    @property
+    def is_member(self) -> bool:
+        """Return whether the service is one member of a headless Service."""
+        return "." in self.service
+
+    @property
+    def median_s(self) -> float | None:
+        """Return the median duration of the window's requests."""
+        return self.window.get_quantile_s(0.5)
+
+    @property
+    def p99_s(self) -> float | None:
+        """Return the 99th percentile of the duration of the window's requests."""
+        return self.window.get_quantile_s(0.99)
+
+
+@dataclass(frozen=True)
+class TrafficReport:
+    """The traffic during ``window_s`` seconds. ``missing`` has the reasons why namespaces are not fully counted."""
+
+    window_s: float
+    flows: tuple[Flow, ...]
+    missing: Mapping[str, str]
+    prices: str
+    """The origin and the date of the prices."""
+    unpriced: tuple[str, ...] = ()
+
+    @property
+    def estimated_monthly_usd(self) -> float | None:
+        """Return the egress cost of all flows, or None if a price or a measurement is missing."""
+        costs = [flow.estimated_monthly_usd for flow in self.flows]
+        return None if self.missing or None in costs else sum(filter(None, costs), 0.0)
+
+
+def add_flows(flows: Sequence[Flow]) -> Flow:
+    """Return the sum of flows, with the first flow's names. The sum is ready only if all flows are."""
+    return replace(
+        flows[0],
+        state=next((each.state for each in flows if each.state != READY), READY),
+        is_supplement=all(each.is_supplement for each in flows),
+        can_count_abandoned=all(each.can_count_abandoned for each in flows),
+        is_chosen=any(each.is_chosen for each in flows),
+        rtt_s=min((each.rtt_s for each in flows if each.rtt_s is not None), default=None),
+        window=sum((each.window for each in flows), Counts()),
+        total=sum((each.total for each in flows), Counts()),
+        requests_per_second=_add_known(each.requests_per_second for each in flows),
+        sent_bytes_per_second=_add_known(each.sent_bytes_per_second for each in flows),
+        received_bytes_per_second=_add_known(each.received_bytes_per_second for each in flows),
+    )
+
+
+def merge_flows(flows: Iterable[Flow]) -> tuple[Flow, ...]:
+    """Add up the flows that have the same key, and sort the sums."""
+    groups = defaultdict(list)
+    for flow in flows:
+        groups[flow.key].append(flow)
+    return tuple(add_flows(groups[key]) for key in sorted(groups))
+
+
+def complete_flows(flows: Iterable[Flow]) -> tuple[Flow, ...]:
+    """Add up the flows of all namespaces. Leave out supplements whose callers were not measured."""
+    return tuple(flow for flow in merge_flows(flows) if not flow.is_supplement)
+
+
+def _add_known(values: Iterable[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return sum(known) if known else None
+
+
+POD_TIMEOUT_S = 6.0
+UNREADY_TIMEOUT_S = 3.0
+"""An unready proxy may hang for long, and then delays each sample by this time."""
+LATER_COUNTERS = {"resets": 0, "abandoned": 0}
+"""The counters that proxies of earlier releases lack."""
+START_S = 30.0
+"""The age up to which a pod that has just become ready counts as new. An older pod may have served requests before."""
+
+
+@dataclass(frozen=True)
+class Reading:
+    """The counters of one pod. ``clock_s`` is the pod's clock, and ``exports`` are states by ``NAME.PORT``."""
+
+    clock_s: float
+    uptime_s: float
+    flows: tuple[Flow, ...]
+    exports: Mapping[str, str] = field(default_factory=dict)
+    avoided_pods: Mapping[str, Sequence[AvoidedPod]] = field(default_factory=dict)
+    open_requests: Mapping[str, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Sample:
+    """The readings of a namespace by pod, and why other pods could not be read. ``at_s`` is this machine's clock."""
+
+    at_s: float
+    readings: Mapping[str, Reading]
+    problems: Mapping[str, str] = field(default_factory=dict)
+
+
+def read_sample(context: Context, place: Place, side: Literal["flows", "served"] = "flows") -> Sample:
+    """Read a namespace's proxies, also terminating and unready ones. Raise MeshkitError if no ready one responds.
+
+    ``side`` selects the requests that the namespace has sent, or those that its applications have served.
+    """
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
+
+    def read(is_chosen: Callable[[Json], bool], timeout_s: float) -> tuple[dict[str, Reading], dict[str, MeshkitError]]:
+        names = [pod["metadata"]["name"] for pod in pods if is_chosen(pod)]
+        return call_all({name: partial(_read_pod, context, place, name, side) for name in names}, timeout_s)
+
+    readings, errors = read(is_ready, POD_TIMEOUT_S)
+    if not readings:
+        raise next(iter(errors.values()), UnreachableError("no proxy is ready", scope=str(place)))
+    unready, _ = read(_is_running_unready, UNREADY_TIMEOUT_S)  # a pod that is still starting doesn't respond
+    readings |= {pod: _keep_counters(reading) for pod, reading in unready.items()}
+    running = proxy_status.list_pods(context, place) if errors else ()
+    return Sample(context.clock.monotonic(), readings, {pod: errors[pod].text for pod in running if pod in errors})
+
+
+class Meter:
+    """The traffic from one namespace between its samples. ``steps`` limits it to the last intervals."""
+
+    def __init__(self, steps: int | None = None) -> None:
+        self._last: Sample | None = None
+        self._known: dict[str, Reading] = {}
+        self._steps: deque[tuple[float, dict[object, Counts]]] = deque(maxlen=steps)
+
+    def add(self, sample: Sample) -> None:
+        """Count the increases since each pod's previous reading."""
+        if last := self._last:
+            # The pods' clocks don't include the varying delay of the port forwards.
+            both = sample.readings.keys() & last.readings.keys()
+            times = [sample.readings[pod].clock_s - last.readings[pod].clock_s for pod in both]
+            seconds = mean(times) if times and min(times) > 0 else sample.at_s - last.at_s
+            increases: dict[object, Counts] = {}
+            for pod, reading in sample.readings.items():
+                is_new = pod not in last.problems and reading.uptime_s <= seconds + START_S
+                before = self._known.get(pod) or (Reading(0, 0, ()) if is_new else reading)
+                totals = {flow.key: flow.total for flow in before.flows if before.uptime_s <= reading.uptime_s}
+                for flow in reading.flows:
+                    increase = flow.total.subtract(totals.get(flow.key, Counts()))
+                    increases[flow.key] = increases.get(flow.key, Counts()) + increase
+            self._steps.append((seconds, increases))
+        self._known |= sample.readings
+        self._last = sample
+
+    def get_flows(self) -> tuple[Flow, ...]:
+        """Return the flows of the last sample, with their rates."""
+        readings = self._last.readings.values() if self._last else ()
+        flows = merge_flows(flow for reading in readings for flow in reading.flows)
+        seconds = sum(seconds for seconds, _ in self._steps)
+        return tuple(self._add_rates(flow, seconds) for flow in flows) if seconds > 0 else flows
+
+    def list_avoided_pods(self, key: str) -> list[AvoidedPod]:
+        """Return the pods of a served port that the proxies avoided in the last sample."""
+        readings = self._last.readings.values() if self._last else ()
+        return [pod for reading in readings for pod in reading.avoided_pods.get(key, ())]
+
+    def count_open(self, key: str) -> int:
+        """Return the requests that the applications had open on a served port in the last sample."""
+        readings = self._last.readings.values() if self._last else ()
+        return sum(reading.open_requests.get(key, 0) for reading in readings)
+
+    def _add_rates(self, flow: Flow, seconds: float) -> Flow:
+        window = sum((found[flow.key] for _, found in self._steps if flow.key in found), Counts())
+        return replace(
+            flow,
+            window=window,
+            requests_per_second=window.requests / seconds,
+            sent_bytes_per_second=window.sent_bytes / seconds,
+            received_bytes_per_second=window.received_bytes / seconds,
+        )
+
+
+def _is_running_unready(pod: Json) -> bool:
+    """Return whether a pod runs but fails its readiness probe, like a withdrawn proxy that still has connections.
+
+    The containers of a lost node's pod stay ready, although the pod doesn't.
+    """
+    containers = pod.get("status", {}).get("containerStatuses", ())
+    is_running = all("running" in each.get("state", {}) for each in containers)
+    return is_running and not is_ready(pod) and not all(each.get("ready") for each in containers)
+
+
+def _keep_counters(reading: Reading) -> Reading:
+    """Return an unready proxy's reading without its states, which don't apply to new connections."""
+    flows = tuple(replace(each, state=READY, is_chosen=False, rtt_s=None, is_supplement=True) for each in reading.flows)
+    return Reading(reading.clock_s, reading.uptime_s, flows)
+
+
+def _read_pod(context: Context, place: Place, pod: str, side: str) -> Reading:
+    page = proxy_status.read_page(context, place, pod, "/traffic")
+    try:
+        flows = tuple(_parse_flow(place.datacenter, each) for each in page[side])
+        if side == "flows":  # proxies of commit 011abee6 have no such page
+            flows += tuple(replace(_parse_flow(each["from"], each), is_supplement=True) for each in page.get("cut", ()))
+        exports = {key: str(state) for key, state in page["exports"].items()}
+        avoided = {key: list(map(_parse_avoided_pod, each)) for key, each in page.get("avoided_pods", {}).items()}
+        open_requests = {key: int(count) for key, count in page.get("open_requests", {}).items()}
+        clock_s = float(page["clock_s"])
+        return Reading(clock_s, float(page["uptime_s"]), flows, exports, avoided, open_requests=open_requests)
+    except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
+        raise UnreachableError(f"can't parse the counters of pod {pod}", scope=str(place)) from error
+
+
+def _parse_avoided_pod(entry: Json) -> AvoidedPod:
+    counts = {name: int(number) for name, number in entry["outcomes"].items()}
+    outcomes = Outcomes(requests=counts["requests"], failed=counts["failed"], unanswered=counts["unanswered"])
+    return AvoidedPod(address=str(entry["address"]), outcomes=outcomes)
+
+
+def _parse_flow(source: str, entry: Json) -> Flow:
+    times = Counter({float(time_ms): int(number) for time_ms, number in entry["times_ms"]})
+    return Flow(
+        service=str(entry["service"]),
+        port=int(entry["port"]),
+        source=source,
+        destination=str(entry["to"]),
+        protocol=str(entry["protocol"]),
+        state=str(entry["state"]),
+        is_chosen=bool(entry["weight"]),
+        rtt_s=None if entry["rtt_s"] is None else float(entry["rtt_s"]),
+        total=Counts(**{name: int((LATER_COUNTERS | entry)[name]) for name in COUNTERS}, times_ms=times),
+        can_count_abandoned="abandoned" in entry,
+    )
