@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.base.kubernetes import get_condition, get_value, is_ready
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.base.kubernetes import Manifest, get_condition, get_value, is_ready
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.node_states import get_lost_node
 from meshkit.clusters.pod_problems import find_unready_containers
 from meshkit.diagnosis.trace.common.evidence import Pod

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from meshkit.base.kubernetes import get_name, is_selected
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.base.kubernetes import Manifest, get_name, is_selected
 from meshkit.services.expose.pod.proxy_names import POD_LABELS
 
 

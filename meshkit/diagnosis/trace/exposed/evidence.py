@@ -9,12 +9,11 @@ from datetime import datetime
 from functools import cached_property
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.kubernetes import Manifest, get_name, get_value
 from meshkit.base.model.exposure import Place, is_controller
 from meshkit.base.model.federation_state import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, is_breaking
-from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared

@@ -6,9 +6,9 @@ import re
 from collections.abc import Collection, Sequence
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.kubernetes import get_containers, get_name
+from meshkit.base.kubernetes import Manifest, get_containers, get_name
 from meshkit.base.redaction import redact, shorten
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.common.log_lines import HIDDEN, PROBLEM
 from meshkit.diagnosis.trace.common.pod_history import Restart
 from meshkit.diagnosis.trace.engine.cause import Conclusion

@@ -7,8 +7,8 @@ from itertools import product
 from typing import get_args
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.kubernetes import get_labels, get_value, kubectl
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.base.kubernetes import Manifest, get_labels, get_value, kubectl
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, pods

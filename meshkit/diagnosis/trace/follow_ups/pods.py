@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from datetime import timedelta
 from time import monotonic
 
-from meshkit.base.kubernetes import get_condition, get_containers, get_name, get_value, is_ready, kubectl
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.base.kubernetes import Manifest, get_condition, get_containers, get_name, get_value, is_ready, kubectl
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, get_container_statuses, read_events
 from meshkit.diagnosis.trace.common.cpu_periods import READ_COUNTERS, parse_periods

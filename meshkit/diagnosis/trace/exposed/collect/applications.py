@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_name, is_ready, kubectl
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.base.kubernetes import Manifest, get_name, is_ready, kubectl
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.engine.cause import Conclusion, fill_placeholders
 from meshkit.diagnosis.trace.exposed.causes.proxies import LOGS
 from meshkit.diagnosis.trace.exposed.collect import namespaces

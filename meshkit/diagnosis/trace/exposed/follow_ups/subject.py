@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from meshkit.base.kubernetes import get_name
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.base.kubernetes import Manifest, get_name
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from time import monotonic
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_condition, secret_text
+from meshkit.base.kubernetes import Manifest, get_condition, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
 from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod

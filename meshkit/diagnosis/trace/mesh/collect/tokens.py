@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import secret_text
+from meshkit.base.kubernetes import Manifest, secret_text
 from meshkit.base.redaction import shorten
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, rights, settings

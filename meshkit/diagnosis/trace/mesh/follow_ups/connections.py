@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.kubernetes import Manifest, get_name, get_value
 from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.pod_problems import read_events
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared

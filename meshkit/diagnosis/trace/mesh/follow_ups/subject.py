@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from meshkit.base.kubernetes import Manifest
 from meshkit.base.model.problems import Hop
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.engine.cause import Finding

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.events import Message, Note
-from meshkit.base.kubernetes import get_containers, get_name, get_value
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission
+from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value
+from meshkit.clusters.backends.client_protocols import Kube, Permission
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions, Via
 from meshkit.diagnosis.trace.plain.collect import containers

@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 
 from meshkit.base.errors import UsageError
-from meshkit.base.kubernetes import get_name, get_value, kubectl
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.base.kubernetes import Manifest, get_name, get_value, kubectl
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.collect.containers import PREFIX
 from meshkit.diagnosis.trace.plain.collect.objects import WORKLOADS, Objects

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from functools import partial
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_name, kubectl
+from meshkit.base.kubernetes import Manifest, get_name, kubectl
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.programs import ephemeral_containers, pod_specs
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.plain.collect.objects import STAND_IN_LABEL

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_name
+from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.base.process.threads import Pool
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission
+from meshkit.clusters.backends.client_protocols import Kube, Permission
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.common import sockets

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 
-from meshkit.base.kubernetes import get_labels, get_name, get_value, is_selected
+from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_selected
 from meshkit.base.protocols.header_fields import find_value
-from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.plain.authorization import Authorization
 from meshkit.diagnosis.trace.plain.collect.objects import Objects
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -6,7 +6,8 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.base.kubernetes import Manifest
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.plain.causes.proxy_errors import CLOSED_EARLY
 from meshkit.diagnosis.trace.plain.circumstances import Upstream
 from meshkit.diagnosis.trace.plain.collect.agent import Agent

@@ -7,8 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_labels, get_name, get_value, is_selected
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_selected
 from meshkit.diagnosis.trace.plain.allowing import create_allowing
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

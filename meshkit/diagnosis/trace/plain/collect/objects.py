@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.base.kubernetes import Manifest, get_value
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 
 STAND_IN_LABEL = "meshkit.dev/stand-in"
 NODE_FIELDS = ("metadata.name", "spec.podCIDRs", "status.addresses")

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_name
+from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.base.protocols.header_fields import Fields
 from meshkit.base.redaction import shorten
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.diagnosis.trace.common.log_lines import HIDDEN
 from meshkit.diagnosis.trace.plain.request_headers import hide_values
 

@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from urllib.parse import parse_qsl
 
-from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.kubernetes import Manifest, get_name, get_value
 from meshkit.base.protocols.header_fields import Fields, find_value
 from meshkit.base.protocols.urls import HEALTH_CHECK, SCHEMES
-from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, Target
 from meshkit.diagnosis.trace.plain.collect.backends import Matches, get_public_addresses, read_backend
 from meshkit.diagnosis.trace.plain.collect.objects import Objects

@@ -11,8 +11,17 @@ from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
-from meshkit.base.kubernetes import get_labels, get_name, get_value, is_ready, is_selected, kubectl, secret_text
-from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.base.kubernetes import (
+    Manifest,
+    get_labels,
+    get_name,
+    get_value,
+    is_ready,
+    is_selected,
+    kubectl,
+    secret_text,
+)
+from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, is_in_range
 from meshkit.diagnosis.trace.plain.collect.containers import find_reusable
 from meshkit.diagnosis.trace.plain.collect.objects import STAND_IN_LABEL, WORKLOADS, Objects

@@ -9,8 +9,8 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Progress
-from meshkit.base.kubernetes import get_name
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
+from meshkit.base.kubernetes import Manifest, get_name
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.plain import request_headers
