@@ -17,8 +17,7 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base import redaction
 from meshkit.base.pod import log
 from meshkit.base.process import file_limit, invocation
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.federation import backup_archive, runner
 
 GOLDEN = Path(__file__).parent / "golden"
 UPDATE = "MESHKIT_UPDATE_GOLDEN"
@@ -117,7 +116,7 @@ def logged_bugs(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[BaseException]
 @pytest.fixture(autouse=True)
 def fast_key_derivation(monkeypatch: pytest.MonkeyPatch) -> None:
     """Speed up the encryption of backups, whose key derivation is slow to protect passphrases."""
-    monkeypatch.setitem(archive.SCRYPT, "n", 2)
+    monkeypatch.setitem(backup_archive.SCRYPT, "n", 2)
 
 
 @pytest.fixture

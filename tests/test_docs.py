@@ -21,8 +21,8 @@ from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
-from meshkit.mesh.federation.config_entries.service_intentions import validate_service_name
-from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.user_intentions import validate_service_name
 from meshkit.probes.specs import probes_file
 from meshkit.services.expose import prices
 
@@ -178,7 +178,7 @@ def test_docs_index_links_every_page() -> None:
 def test_mesh_yaml_is_valid(text: str, tmp_path: Path) -> None:
     file = tmp_path / "mesh.yaml"
     file.write_text(text)
-    assert len(build.load(file).datacenters) > 1
+    assert len(mesh_file.load(file).datacenters) > 1
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.files.inputs import GIB, MIB
 from meshkit.clusters.backends.helm_client import check_digest
 from meshkit.deploy import chart_files
-from meshkit.mesh.federation.mesh_yaml.consul_chart import UnusableError, read_chart
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.mesh_yaml.mesh_file import UnusableError, read_chart
+from meshkit.mesh.federation.state_directory import State
 
 
 def enlarge(path: Path) -> Path:

@@ -34,8 +34,8 @@ from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.consul.capabilities import CAPABILITIES
 from meshkit.mesh.federation.charts.official import chart_versions
-from meshkit.mesh.federation.mesh_yaml import schema
-from meshkit.mesh.federation.mesh_yaml.template import template
+from meshkit.mesh.federation.mesh_yaml import mesh_schema
+from meshkit.mesh.federation.mesh_yaml.mesh_template import template
 from meshkit.probes.specs import probe_fields, probe_schema
 from meshkit.report.trace_output import as_text
 
@@ -200,9 +200,9 @@ GENERATORS: Mapping[str, Callable[[str], str]] = {
     "vulnerabilities": _render_vulnerabilities,
     "envoy-series": _render_envoy_series,
     "mesh-yaml-example": lambda _: f"```yaml\n{template(['aks', 'eks'])}```\n",
-    "mesh-yaml": lambda old: _render_keys(schema.FederationSchema, old),
+    "mesh-yaml": lambda old: _render_keys(mesh_schema.FederationSchema, old),
     "mesh-yaml-datacenter": lambda old: _render_keys(
-        schema.DatacenterSchema, old, without=schema.FederationSchema.model_fields
+        mesh_schema.DatacenterSchema, old, without=mesh_schema.FederationSchema.model_fields
     ),
     "probes-yaml": lambda old: _render_keys(probe_schema.ProbeSchema, old),
     "probes-yaml-outages": lambda old: _render_keys(probe_schema.ScheduleSchema, old),

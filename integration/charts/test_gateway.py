@@ -24,7 +24,7 @@ from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.config_entries import GATEWAY_LIMITS
-from meshkit.mesh.federation.install import load_balancer
+from meshkit.mesh.federation.install import gateway_handover
 
 WEB, REMOTE = "web.default.aks.internal.td.consul", "eks.internal.td.consul"
 ROUTES = {
@@ -128,7 +128,7 @@ def test_unknown_sni_is_closed_and_counted_for_replacements(gateway):
     unknown = ("meshkit-check-1.server.aks.consul", "web.default.gke.internal.td.consul", f"x{WEB}", "example.com")
     for sni in unknown:
         gateway.expect_refusal(sni)
-    assert load_balancer.COUNTER.findall(gateway.read(load_balancer.STATS)) == [str(len(unknown))]
+    assert gateway_handover.COUNTER.findall(gateway.read(gateway_handover.STATS)) == [str(len(unknown))]
     assert not any(gateway.count_connections().values())
 
 

@@ -18,7 +18,7 @@ from ports import reserve_port
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.federation.charts.official.values import create_shutdown_delay
+from meshkit.mesh.federation.charts.official.official_values import create_shutdown_delay
 
 
 @pytest.mark.lab  # for its Consul

@@ -13,8 +13,8 @@ from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
-from meshkit.mesh.federation import connections
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import consul_connections
+from meshkit.mesh.federation.state_directory import State
 
 pytestmark = pytest.mark.lab
 
@@ -37,7 +37,7 @@ class TestConsulClient(ConsulContract):
         monkeypatch.setenv("MESHKIT_STATE_DIR", str(lab.state))
         datacenters = tuple(Datacenter(name, name, primary=name == primary) for name in lab.names)
         federation = Federation(NAME, datacenters)
-        with connections.connect(federation, State(NAME), ignore, TIMEOUT_S) as context:
+        with consul_connections.connect(federation, State(NAME), ignore, TIMEOUT_S) as context:
             yield context.consul(primary)
 
     @needs(LEADERSHIP_TRANSFER)

@@ -11,7 +11,7 @@ from linux_only import require_root
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.federation_state import FullVolume
 from meshkit.base.pod.log import StatusError
-from meshkit.mesh.federation import server_volumes
+from meshkit.mesh.federation import slow_observations
 
 pytestmark = pytest.mark.lab  # for its Consul
 POD = {
@@ -58,7 +58,7 @@ def server(tmp_path):
 
 def test_full_volume_is_reported_until_it_has_room(server):
     def find(**options):
-        return server_volumes.find_full(Cluster(server.folder, **options), "consul")
+        return slow_observations.find_full_volumes(Cluster(server.folder, **options), "consul")
 
     def write():
         return server.request("PUT", "/v1/kv/large", "x" * 400_000)

@@ -18,7 +18,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
-from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation.install import mesh_releases
 
 pytestmark = pytest.mark.lab
 
@@ -44,7 +44,7 @@ class TestHelmClient(HelmContract):
         secret = {"secretName": "missing", "secretKey": "token"}
         ca = secret | {"secretKey": "tls.crt"}
         values = {"service": "mesh-probe-aks", "datacenter": "aks", "aclToken": secret, "caCert": ca}
-        return charts.get_probe_chart(), values | {"agent": {"enabled": False}}
+        return mesh_releases.get_probe_chart(), values | {"agent": {"enabled": False}}
 
     @pytest.fixture
     def leave(self, lab: Lab) -> Callable[..., None]:

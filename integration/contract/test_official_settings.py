@@ -21,7 +21,7 @@ from fakes.servers import CertificateFiles, api_server
 from meshkit.base.model.federation import Datacenter
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.federation.charts.official import login_selector, server_objects
+from meshkit.mesh.federation.charts.official import official_values
 
 pytestmark = pytest.mark.lab  # for its Consul
 TIMEOUT_S = 120
@@ -39,7 +39,7 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     unused = dict.fromkeys(("dns", "grpc", "grpc_tls", "serf_wan"), -1)
     chart = {"acl": acl, "disable_update_check": True, "ports": ports | unused}
     (folder / "chart.json").write_text(json.dumps(chart | USER_SETTINGS))
-    for name, text in server_objects.create_server_settings(Datacenter("a", "a"), None)["data"].items():
+    for name, text in official_values.create_server_settings(Datacenter("a", "a"), None)["data"].items():
         (folder / name).write_text(text)
     command = ["setpriv", "--pdeathsig=KILL", str(toolchain.tool("consul")), "agent", "-dev", f"-config-dir={folder}"]
     log = folder / "log"
@@ -59,7 +59,7 @@ def send(port: int, method: str, path: str, body: Any = None, token: str = MANAG
         return response.status, response.read().decode()
 
 
-@pytest.mark.parametrize("path", [server_objects.ACL_BOOTSTRAP, "/v1/kv/key"])
+@pytest.mark.parametrize("path", [official_values.ACL_BOOTSTRAP, "/v1/kv/key"])
 def test_server_blocks_endpoints_of_meshkit_and_of_user(port: int, path: str) -> None:
     status, text = send(port, "PUT", path)
     assert (status, "blocked" in text) == (HTTPStatus.FORBIDDEN, True)
@@ -81,7 +81,7 @@ def describe_account(name: str) -> dict[str, tuple[int, str]]:
     [
         pytest.param({}, ["web", "mesh-gateway-ui"], id="default"),
         pytest.param(
-            {login_selector.KEY: "serviceaccount.namespace == shop or serviceaccount.name == x"},
+            {official_values.SELECTOR_KEY: "serviceaccount.namespace == shop or serviceaccount.name == x"},
             ["web", "mesh-gateway-ui", "default"],
             id="a user's selector that admits all",
         ),
@@ -93,7 +93,7 @@ def test_accounts_get_no_identity_of_meshkit(
     authority = CertificateFiles(tmp_path)
     answers: dict[str, tuple[int, str]] = {}
     method = f"method-{len(injector)}"
-    (selector,) = shlex.split(login_selector.create_selector(injector))
+    (selector,) = shlex.split(official_values.create_login_selector(injector))
 
     def log_in(name: str) -> int:
         answers.update(describe_account(name))

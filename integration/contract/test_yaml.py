@@ -16,7 +16,7 @@ from meshkit.base.yaml import yaml_loader
 from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.helm_client import encode_values
 from meshkit.lab.toolchain import tool
-from meshkit.mesh.federation.mesh_yaml.build import load
+from meshkit.mesh.federation.mesh_yaml.mesh_file import load
 
 MESH = "datacenters:\n  aks: {context: aks}\n  eks:\n    context: eks\n    values:\n"
 SCALARS = """

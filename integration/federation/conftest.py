@@ -12,9 +12,9 @@ from federation.mesh import NAME, SETTLED_S, Mesh, wait_for
 from lab_clusters import Lab
 
 from meshkit.base.events import ignore
-from meshkit.mesh.federation import connections, server_reload
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import certificates
+from meshkit.mesh.federation import consul_connections, secret_reload
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import certificate_step
 from meshkit.mesh.pki import certs
 
 VALIDITY = timedelta(seconds=5)
@@ -58,14 +58,14 @@ def expire_certificate(monkeypatch: pytest.MonkeyPatch) -> Callable[[Mesh, str],
         identity = state.identity()
         assert identity
         (chosen,) = (dc for dc in identity.federation.datacenters if dc.name == datacenter)
-        with connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
+        with consul_connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
             load = certs.load_profile
             with monkeypatch.context() as patch:
                 patch.setattr(certs, "load_profile", lambda name: replace(load(name), validity=VALIDITY, future=0))
-                end = certificates.read_time(context) + VALIDITY
-                certificates.replace_certificate(context, chosen, end - VALIDITY)
-            server_reload.reload_servers(context, "test", chosen)
-            wait_for(lambda: certificates.read_time(context) > end, "the certificate's expiry")
+                end = certificate_step.read_time(context) + VALIDITY
+                certificate_step.replace_certificate(context, chosen, end - VALIDITY)
+            secret_reload.reload_servers(context, "test", chosen)
+            wait_for(lambda: certificate_step.read_time(context) > end, "the certificate's expiry")
 
     return expire
 

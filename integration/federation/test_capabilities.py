@@ -11,8 +11,8 @@ from meshkit.base.events import ignore
 from meshkit.base.model.exposure import Place
 from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.mesh.consul import capabilities
-from meshkit.mesh.federation import connections
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import consul_connections
+from meshkit.mesh.federation.state_directory import State
 from meshkit.services.expose import proxy_installation
 from meshkit.services.expose.planning.site_configs import get_identity
 
@@ -80,7 +80,7 @@ def test_gateway_gets_route_to_each_new_namespace(federated, monkeypatch):
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(federated.lab.state))
     datacenter = federated.names[1]
     places = [Place(datacenter, f"new-{number}") for number in range(30)]
-    with connections.connect(State(NAME).identity().federation, State(NAME), ignore, SETTLED_S) as context:
+    with consul_connections.connect(State(NAME).identity().federation, State(NAME), ignore, SETTLED_S) as context:
 
         def has_route(place):
             return list(read_routes(context, datacenter, get_identity(place)).values()) == [{("127.0.0.1", 20000)}]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from federation.mesh import Mesh, wait_for
 
-from meshkit.mesh.federation.charts.official.gateway_crds import GROUP
+from meshkit.mesh.federation.charts.official.gateway_api import GROUP
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -14,9 +14,9 @@ from federation.mesh import NAMESPACE, Mesh, wait_for
 from lab_clusters import CONSUL_IMAGE
 
 from meshkit.mesh.consul.consul_names import NETWORK_TEST
-from meshkit.mesh.federation.charts.official.network_objects import LISTENER, WEBHOOK_KIND
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
-from meshkit.mesh.federation.preflight import admission
+from meshkit.mesh.federation.charts.official.network_test import LISTENER, WEBHOOK_KIND
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.preflight import admission_dry_runs
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -39,7 +39,7 @@ def mesh(unfederated: Mesh) -> Iterator[Mesh]:
 @pytest.fixture(autouse=True)
 def _skip_admission_test(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let preflight reach the network test. The stand-in's pods don't meet the level restricted."""
-    monkeypatch.setenv(admission.SKIP, "1")
+    monkeypatch.setenv(admission_dry_runs.SKIP, "1")
 
 
 def list_leftovers(mesh: Mesh) -> list[str]:

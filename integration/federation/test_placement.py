@@ -14,11 +14,11 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
-from meshkit.mesh.federation import connections
+from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.state_directory import State
 
 pytestmark = pytest.mark.lab
 
@@ -46,7 +46,7 @@ def kube(lab: Lab, cleanup: list[tuple[str, ...]]) -> KubeClient:
 
 def create_pods(context: Context, datacenter: Datacenter) -> None:
     """Create the chart's workloads without volume claims, because the lab has volumes only on its own node."""
-    wanted = releases.create_consul_spec(context, datacenter, {datacenter.name: "203.0.113.1"})
+    wanted = mesh_releases.create_consul_spec(context, datacenter, {datacenter.name: "203.0.113.1"})
     rendered = context.helm(datacenter.name).template(wanted.name, datacenter.namespace, wanted.chart, wanted.values)
     for manifest in rendered:
         if manifest["kind"] == "StatefulSet":
@@ -75,8 +75,10 @@ def test_servers_and_gateways_are_spread_over_zones_by_default(
     datacenter = replace(datacenter, values={"server": ONLY_THERE, "meshGateway": ONLY_THERE})
     wait_until(lambda: not any(node["spec"].get("taints") for node in kube.list("Node")), TIMEOUT_S, "ready nodes")
 
-    with connections.connect(Federation("placed", (datacenter,), "light"), State("placed"), events.append, 1) as opened:
-        context = defaults.resolve_defaults(opened)
+    with consul_connections.connect(
+        Federation("placed", (datacenter,), "light"), State("placed"), events.append, 1
+    ) as opened:
+        context = default_settings.resolve_defaults(opened)
         create_pods(context, context.federation.primary)
 
     (note,) = (event.text for event in events if isinstance(event, Note) and "servers" in event.text)

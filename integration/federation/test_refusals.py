@@ -19,7 +19,7 @@ from lab_clusters import Lab
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Permission
 from meshkit.lab import command
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.pki import certs
 
 pytestmark = pytest.mark.lab

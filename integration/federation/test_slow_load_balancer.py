@@ -16,9 +16,9 @@ from federation.mesh import NAME, NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 from meshkit.base.events import Event, Note
 from meshkit.lab import toolchain
 from meshkit.mesh.consul.consul_names import GATEWAY, probe_service
-from meshkit.mesh.federation import components, connections
-from meshkit.mesh.federation.install import workloads
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import consul_connections, mesh_components
+from meshkit.mesh.federation.install import mesh_workloads
+from meshkit.mesh.federation.state_directory import State
 
 pytestmark = pytest.mark.lab
 
@@ -89,8 +89,11 @@ def test_restart_for_rotation_fails_no_request(slow: Mesh, monkeypatch: pytest.M
     identity = state.identity()
     assert identity
     federation, events = identity.federation, list[Event]()
-    with require_replacement(slow, 1), connections.connect(federation, state, events.append, SETTLED_S) as context:
-        workloads.restart(context, "test", federation.secondaries[0], components.GATEWAYS, str(uuid.uuid4()))
+    with (
+        require_replacement(slow, 1),
+        consul_connections.connect(federation, state, events.append, SETTLED_S) as context,
+    ):
+        mesh_workloads.restart(context, "test", federation.secondaries[0], mesh_components.GATEWAYS, str(uuid.uuid4()))
     assert [event.text for event in events if isinstance(event, Note) and "load balancer" in event.text] == []
 
 

@@ -16,7 +16,7 @@ from federation.mesh import wait_for
 from lab_clusters import GO_RUNTIME, Lab
 
 from meshkit.lab import cluster_registry, command, network, toolchain
-from meshkit.mesh.federation.gitops.flux import NAMESPACE
+from meshkit.mesh.federation.gitops_files import FLUX_NAMESPACE
 
 MODULE = toolchain.Module(
     "flux",
@@ -52,8 +52,8 @@ def run(lab: Lab, name: str, repositories: Path, folder: Path) -> Iterator[None]
         HELM_HEALTH_PORT: [*_create_command("helm-controller", HELM_HEALTH_PORT), "--requeue-dependency=2s"],
     }
     with ExitStack() as stack:
-        lab.kubectl(name, "create", "namespace", NAMESPACE)
-        stack.callback(lab.kubectl, name, "delete", "namespace", NAMESPACE)
+        lab.kubectl(name, "create", "namespace", FLUX_NAMESPACE)
+        stack.callback(lab.kubectl, name, "delete", "namespace", FLUX_NAMESPACE)
         lab.kubectl(name, "create", *crds)
         stack.callback(lab.kubectl, name, "delete", *crds)
         lab.kubectl(name, "wait", "--for=condition=Established", *crds)
@@ -65,7 +65,7 @@ def run(lab: Lab, name: str, repositories: Path, folder: Path) -> Iterator[None]
 
 def delete_objects(lab: Lab, name: str) -> None:
     """Delete all releases and sources. Only running controllers remove their finalizers."""
-    lab.kubectl(name, "-n", NAMESPACE, "delete", "helmreleases,gitrepositories,helmcharts", "--all")
+    lab.kubectl(name, "-n", FLUX_NAMESPACE, "delete", "helmreleases,gitrepositories,helmcharts", "--all")
 
 
 def _create_command(controller: str, health_port: int) -> list[str | Path]:

@@ -15,7 +15,7 @@ from gitops.flux_controllers import GIT_PORT
 from lab_clusters import Lab
 
 from meshkit.base.errors import DeadlineError
-from meshkit.mesh.federation.gitops.flux import NAMESPACE
+from meshkit.mesh.federation.gitops_files import FLUX_NAMESPACE
 
 BRANCH = "live"
 FOLDER = "clouds/rendered"
@@ -76,11 +76,11 @@ class FluxRepository:
         return {
             f"{name}/{release['metadata']['name']}": release
             for name in self.lab.names
-            for release in self.lab.get(name, "-n", NAMESPACE, "helmreleases")["items"]
+            for release in self.lab.get(name, "-n", FLUX_NAMESPACE, "helmreleases")["items"]
         }
 
     def _kubectl(self, name: str, *arguments: str) -> None:
-        self.lab.kubectl(name, "-n", NAMESPACE, *arguments)
+        self.lab.kubectl(name, "-n", FLUX_NAMESPACE, *arguments)
 
     def _git(self, *arguments: str) -> str:
         git = ["git", "-C", str(self.path), "-c", "user.name=Test", "-c", "user.email=test@example.com"]

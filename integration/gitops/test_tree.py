@@ -10,8 +10,8 @@ import yaml
 
 from fakes.federation import FakeFederation
 from meshkit.lab import toolchain
-from meshkit.mesh.federation.gitops import files, rendering
-from meshkit.mesh.federation.gitops.rendering import Repository
+from meshkit.mesh.federation import gitops_files, gitops_rendering
+from meshkit.mesh.federation.gitops_rendering import Repository
 
 GIVEN = {"aks": "203.0.113.1", "eks": "203.0.113.2"}
 
@@ -20,9 +20,9 @@ GIVEN = {"aks": "203.0.113.1", "eks": "203.0.113.2"}
 def tree(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Write the GitOps files for two datacenters that don't exist yet."""
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "state"))
-    rendered = rendering.render_datacenters(FakeFederation().context(), GIVEN)
-    texts = files.render_tree(rendered, "terraform", Repository("https://git.example/mesh.git"))
-    files.write_tree(tmp_path / "tree", texts, files.find_local_charts(rendered))
+    rendered = gitops_rendering.render_datacenters(FakeFederation().context(), GIVEN)
+    texts = gitops_files.render_tree(rendered, "terraform", Repository("https://git.example/mesh.git"))
+    gitops_files.write_tree(tmp_path / "tree", texts, gitops_files.find_local_charts(rendered))
     return tmp_path / "tree"
 
 

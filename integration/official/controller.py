@@ -14,7 +14,7 @@ from fakes.reconcile import reconcile
 from fakes.wan import Store
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.federation.charts.official import resources
+from meshkit.mesh.federation.charts.official import entry_resources
 
 TURN_S = 0.1
 
@@ -39,11 +39,11 @@ def running(kube: Kube, store: Store, datacenter: str) -> Iterator[None]:
 
 
 def _turn(kube: Kube, store: Store, datacenter: str) -> None:
-    for kind in resources.KINDS.values():
+    for kind in entry_resources.KINDS.values():
         for item in kube.list(kind):
             resource = {**item, "kind": kind}
             if not item["metadata"].get("finalizers"):
-                _patch(kube, resource, {"metadata": {"finalizers": [resources.FINALIZER]}})
+                _patch(kube, resource, {"metadata": {"finalizers": [entry_resources.FINALIZER]}})
             outcome = reconcile(resource, store, datacenter)
             if outcome.condition:
                 now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

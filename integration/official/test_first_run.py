@@ -20,7 +20,7 @@ from hashicorp.given import Given, given
 from lab_clusters import CONSUL_IMAGE, Lab
 
 from meshkit.mesh.consul.consul_names import INJECTOR
-from meshkit.mesh.federation.charts.official import network, pod_webhook
+from meshkit.mesh.federation.charts.official import network_test, pod_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -36,7 +36,7 @@ def federate(unfederated: Mesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     datacenters = {name: {"context": name, "values": values} for name in unfederated.names}
     file = tmp_path / "mesh.yaml"
     file.write_text(yaml.safe_dump(CHART.chart_keys | {"datacenters": datacenters}))
-    monkeypatch.setenv(network.SKIP, "1")  # each run would repeat it, and test_network_test.py covers it
+    monkeypatch.setenv(network_test.SKIP, "1")  # each run would repeat it, and test_network_test.py covers it
     yield ("federate", "-f", str(file))
     unfederated.destroy()
 

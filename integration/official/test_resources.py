@@ -24,9 +24,9 @@ from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import compare_and_set, runner, service_failover
-from meshkit.mesh.federation.charts.official import removal, resource_store, resources, stale_resources
-from meshkit.mesh.federation.config_entries import service_intentions, stores
+from meshkit.mesh.federation import entry_store, runner, service_failover, user_intentions
+from meshkit.mesh.federation.charts import chart_choice
+from meshkit.mesh.federation.charts.official import entry_resources, official_removal, resource_store, stale_resources
 from meshkit.mesh.federation.context import Context
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 ALLOW, DENY = Intention("web", "api", "allow"), Intention("web", "api", "deny")
 KIND = "ServiceIntentions"
 NAMES = ("*", "api", "Api", "a_b", "a.b", "any", "x" * 200, "-a", "é")
-HELD = {"finalizers": [resources.FINALIZER]}
+HELD = {"finalizers": [entry_resources.FINALIZER]}
 
 
 @dataclass(frozen=True)
@@ -78,7 +78,7 @@ class World:
         """Create a ServiceIntentions resource as a user would. With ``held``, it has the controller's finalizer."""
         spec = {"destination": {"name": destination}, "sources": [{"name": "web", "action": "allow"}]}
         metadata = {"name": name, "namespace": self.namespace, **(HELD if held else {})}
-        self.kube.create({"apiVersion": resources.API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec})
+        self.kube.create({"apiVersion": entry_resources.API_VERSION, "kind": KIND, "metadata": metadata, "spec": spec})
 
     def definitions(self) -> list[str]:
         return [d["metadata"]["name"] for d in self.kube.list("CustomResourceDefinition")]
@@ -107,9 +107,9 @@ def world(
     )
     made = World(mesh, context, kube, helm, tmp_path)
     yield made
-    removal.delete_custom_resources(context, dc)
+    official_removal.delete_custom_resources(context, dc)
     helm.uninstall("consul", place, hooks=False)
-    removal.delete_remaining(context, dc)
+    official_removal.delete_remaining(context, dc)
     wait_until(lambda: made.definitions() == [], 30, "the end of all definitions")
 
 
@@ -119,7 +119,7 @@ def controlled(world: World) -> Iterator[World]:
     world.install()
     with controller.running(world.kube, world.mesh.wan.store("aks"), "aks"):
         yield world
-        removal.delete_custom_resources(world.context, world.datacenter)
+        official_removal.delete_custom_resources(world.context, world.datacenter)
 
 
 def test_intentions_are_created_changed_and_deleted(controlled: World) -> None:
@@ -128,21 +128,21 @@ def test_intentions_are_created_changed_and_deleted(controlled: World) -> None:
     meshkit can also change resources that a user created.
     """
     world = controlled
-    assert service_intentions.write(world.context, ALLOW) is True
-    assert service_intentions.list_intentions(world.context) == (ALLOW,)
-    assert service_intentions.write(world.context, DENY) is True
-    assert service_intentions.list_intentions(world.context) == (DENY,)
+    assert user_intentions.write(world.context, ALLOW) is True
+    assert user_intentions.list_intentions(world.context) == (ALLOW,)
+    assert user_intentions.write(world.context, DENY) is True
+    assert user_intentions.list_intentions(world.context) == (DENY,)
     world.resource("theirs", "cart")
-    assert service_intentions.write(world.context, Intention("batch", "cart", "allow")) is True
-    assert set(service_intentions.list_intentions(world.context)) == {
+    assert user_intentions.write(world.context, Intention("batch", "cart", "allow")) is True
+    assert set(user_intentions.list_intentions(world.context)) == {
         DENY,
         Intention("web", "cart", "allow"),
         Intention("batch", "cart", "allow"),
     }
     assert [r["metadata"]["name"] for r in world.kube.list(KIND, world.namespace)] == ["meshkit-api", "theirs"]
-    assert service_intentions.remove(world.context, "web", "api") is True
+    assert user_intentions.remove(world.context, "web", "api") is True
     assert world.kube.get(Ref(KIND, "meshkit-api", world.namespace)) is None
-    assert DENY not in service_intentions.list_intentions(world.context)
+    assert DENY not in user_intentions.list_intentions(world.context)
 
 
 def test_existing_entry_becomes_resource(controlled: World) -> None:
@@ -150,19 +150,19 @@ def test_existing_entry_becomes_resource(controlled: World) -> None:
     sources = [{"Name": "batch", "Action": "deny", "Description": "d"}]
     owned = {"Kind": "service-intentions", "Name": "api", "Sources": sources, "Meta": {"owner": "meshkit"}}
     controlled.mesh.wan.store("aks").put(owned)
-    assert service_intentions.write(controlled.context, ALLOW) is True
-    assert set(service_intentions.list_intentions(controlled.context)) == {ALLOW, Intention("batch", "api", "deny")}
+    assert user_intentions.write(controlled.context, ALLOW) is True
+    assert set(user_intentions.list_intentions(controlled.context)) == {ALLOW, Intention("batch", "api", "deny")}
     found = controlled.kube.get(Ref(KIND, "meshkit-api", controlled.namespace))
     assert found
-    assert resources.MIGRATE not in found["metadata"].get("annotations", {})
+    assert entry_resources.MIGRATE not in found["metadata"].get("annotations", {})
 
 
 def test_proxy_defaults_keep_users_fields(controlled: World) -> None:
     metadata = {"name": "global", "namespace": controlled.namespace}
-    kind = {"apiVersion": resources.API_VERSION, "kind": "ProxyDefaults"}
+    kind = {"apiVersion": entry_resources.API_VERSION, "kind": "ProxyDefaults"}
     controlled.kube.create({**kind, "metadata": metadata, "spec": {"config": {"protocol": "http"}}})
-    compare_and_set.rewrite(
-        stores.create_store(controlled.context),
+    entry_store.rewrite(
+        chart_choice.create_entry_store(controlled.context),
         lambda _, entry: config_entries.with_gateway_settings(entry),
         kind=config_entries.PROXY_DEFAULTS,
     )
@@ -175,11 +175,11 @@ def test_proxy_defaults_keep_users_fields(controlled: World) -> None:
 
 def test_gateway_limits_keep_users_fields(controlled: World) -> None:
     metadata = {"name": "mesh-gateway", "namespace": controlled.namespace}
-    kind = {"apiVersion": resources.API_VERSION, "kind": "ServiceDefaults"}
+    kind = {"apiVersion": entry_resources.API_VERSION, "kind": "ServiceDefaults"}
     spec = {"upstreamConfig": {"defaults": {"limits": {"maxConnections": 50}}}}
     controlled.kube.create({**kind, "metadata": metadata, "spec": spec})
-    compare_and_set.rewrite(
-        stores.create_store(controlled.context),
+    entry_store.rewrite(
+        chart_choice.create_entry_store(controlled.context),
         lambda _, entry: config_entries.with_gateway_limits(entry),
         kind=config_entries.SERVICE_DEFAULTS,
     )
@@ -195,7 +195,7 @@ def test_failover_is_merged_and_removed(controlled: World) -> None:
     refs = [Ref(kind, name, controlled.namespace) for kind, name in zip(others, ("api", "global"), strict=True)]
     for ref in refs:
         metadata = {"name": ref.name, "namespace": ref.namespace}
-        kind = {"apiVersion": resources.API_VERSION, "kind": ref.kind}
+        kind = {"apiVersion": entry_resources.API_VERSION, "kind": ref.kind}
         controlled.kube.create({**kind, "metadata": metadata, "spec": others[ref.kind]})
     wanted = ServiceFailover("api", ("aks",))
     assert service_failover.write(controlled.context, wanted) is True
@@ -208,13 +208,13 @@ def test_failover_is_merged_and_removed(controlled: World) -> None:
 def test_changes_since_reading_are_not_overwritten(world: World) -> None:
     """Writes and deletions fail if the resource was changed, created or deleted after meshkit read it."""
     world.install()
-    entries = stores.create_store(world.context)
+    entries = chart_choice.create_entry_store(world.context)
     world.resource("theirs", "api")
     held = entries.read(config_entries.INTENTIONS)["api"]
     world.kube.patch(Ref(KIND, "theirs", world.namespace), {"spec": {"sources": [{"name": "other", "action": "deny"}]}})
     assert entries.write(held, held.entry) is False
     assert entries.delete(held) is False
-    first = resources.create_resource(held.entry | {"Name": "cart"}, world.namespace, {})
+    first = entry_resources.create_resource(held.entry | {"Name": "cart"}, world.namespace, {})
     world.kube.create(first)
     with pytest.raises(ConflictError):
         world.kube.create(first)
@@ -226,7 +226,7 @@ def test_resource_names_are_valid(world: World) -> None:
     world.install()
     for name in NAMES:
         entry = {"Kind": config_entries.INTENTIONS, "Name": name, "Sources": [{"Name": "web", "Action": "allow"}]}
-        world.kube.create(resources.create_resource(entry, world.namespace, {}))
+        world.kube.create(entry_resources.create_resource(entry, world.namespace, {}))
     assert len(world.kube.list(KIND, world.namespace)) == len(NAMES)
 
 
@@ -235,22 +235,22 @@ def test_unavailable_webhook_is_reported(world: World, monkeypatch: pytest.Monke
     monkeypatch.setattr(resource_store, "WEBHOOK_S", 1.0)
     world.install(webhooks=True)
     with pytest.raises(MeshkitError, match="the webhook of Consul's injector does not respond") as raised:
-        service_intentions.write(world.context, ALLOW)
+        user_intentions.write(world.context, ALLOW)
     assert f'service "{INJECTOR}" not found' in raised.value.detail
 
 
 def test_resources_are_removed_before_release(controlled: World) -> None:
     """The controller removes its finalizers, and the release can be installed again."""
     world, dc = controlled, controlled.datacenter
-    service_intentions.write(world.context, ALLOW)
+    user_intentions.write(world.context, ALLOW)
     world.resource("theirs", "cart")
-    removal.delete_custom_resources(world.context, dc)
+    official_removal.delete_custom_resources(world.context, dc)
     assert world.mesh.wan.store("aks").entries == {}
     world.helm.uninstall("consul", world.namespace, hooks=False)
-    removal.delete_remaining(world.context, dc)
-    assert list(removal.find_leftovers(world.kube, dc)) == []
+    official_removal.delete_remaining(world.context, dc)
+    assert list(official_removal.find_leftovers(world.kube, dc)) == []
     world.install()
-    assert service_intentions.write(world.context, ALLOW) is True
+    assert user_intentions.write(world.context, ALLOW) is True
 
 
 @pytest.mark.parametrize("injector", [pytest.param(True, id="one that does nothing"), pytest.param(False, id="none")])
@@ -259,13 +259,13 @@ def test_stuck_resources_are_removed(world: World, monkeypatch: pytest.MonkeyPat
 
     The webhooks reject changes of the resources until meshkit deletes the webhook configuration.
     """
-    monkeypatch.setattr(removal, "CONTROLLER_TIMEOUT_S", 2.0)
+    monkeypatch.setattr(official_removal, "CONTROLLER_TIMEOUT_S", 2.0)
     world.install(injector=injector)
     world.resource("theirs", "api", held=True)
     world.kube.apply(chart.webhooks(world.namespace))
     with pytest.raises(MeshkitError, match="failed calling webhook"):
         _patch_until_rejected(world)
-    removal.delete_custom_resources(world.context, world.datacenter)
+    official_removal.delete_custom_resources(world.context, world.datacenter)
     assert world.kube.list(KIND) == []
     assert world.kube.get(Ref("MutatingWebhookConfiguration", INJECTOR)) is None
     pods = world.kube.list("Pod", world.namespace, selector="component=connect-injector")

@@ -27,10 +27,10 @@ from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.mesh.checks.health_check import fill_fix
 from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE, probe_service
-from meshkit.mesh.federation import connections
+from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.observe import observe
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.mesh_observation import observe
+from meshkit.mesh.federation.state_directory import State
 
 TIMEOUT_S = 60.0
 
@@ -57,7 +57,7 @@ def _connect(lab: Lab) -> Iterator[Context]:
         state = State(NAME)
         identity = state.identity()
         assert identity
-        with connections.connect(identity.federation, state, ignore, TIMEOUT_S) as context:
+        with consul_connections.connect(identity.federation, state, ignore, TIMEOUT_S) as context:
             yield context
 
 

@@ -15,8 +15,8 @@ from tracing.workload import Upstream, Workload
 from tracing.world import World
 
 from meshkit.base.events import ignore
-from meshkit.mesh.federation import connections
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import consul_connections
+from meshkit.mesh.federation.state_directory import State
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 MAX_S = 10.0
@@ -34,7 +34,7 @@ def world(federated: Mesh) -> Iterator[World]:
         held = State("mesh")
         identity = held.identity()
         assert identity
-        with connections.connect(identity.federation, held, ignore, CONNECTION_S) as context:
+        with consul_connections.connect(identity.federation, held, ignore, CONNECTION_S) as context:
             backend = workload.start(lab, context, Workload(there, "backend"))
             frontend = workload.start(lab, context, Workload(here, "frontend", [Upstream("backend", there)]))
             made = World(lab, context, frontend, backend)

@@ -12,10 +12,10 @@ import pytest
 from federation.mesh import NAME, SETTLED_S, Mesh
 
 from meshkit.base.events import ignore
-from meshkit.mesh.federation import connections, server_reload
+from meshkit.mesh.federation import consul_connections, secret_reload
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import certificates
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import certificate_step
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import OVERLAP
 
@@ -29,7 +29,7 @@ def connect(mesh: Mesh) -> Iterator[Context]:
         state = State(NAME)
         identity = state.identity()
         assert identity
-        with connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
+        with consul_connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
             yield context
 
 
@@ -47,8 +47,8 @@ def shorten(mesh: Mesh, *, lifetime_s: float, duration_s: float) -> None:
     with connect(mesh) as context, pytest.MonkeyPatch.context() as patch:
         patch.setattr(certs, "load_profile", lambda _: short)
         for datacenter in context.federation.datacenters:
-            certificates.replace_certificate(context, datacenter, certificates.read_time(context))
-            server_reload.reload_servers(context, "test", datacenter)
+            certificate_step.replace_certificate(context, datacenter, certificate_step.read_time(context))
+            secret_reload.reload_servers(context, "test", datacenter)
 
 
 def read_served(mesh: Mesh, datacenter: str) -> certs.CertificateInfo:

@@ -9,9 +9,9 @@ from federation.mesh import NAME, SETTLED_S, wait_for
 
 from meshkit.base.events import ignore
 from meshkit.lab import toolchain
-from meshkit.mesh.federation import connections, lock, runner
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import consul_connections, federation_lock, runner
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.state_directory import State
 from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, SELECTOR
 from released import COMMITS, extract
 
@@ -48,9 +48,9 @@ def list_proxies(store):
 def update_consul():
     """Run the steps of ``federate`` that precede the replacement of the proxies."""
     state = State(NAME)
-    with connections.connect(state.identity().federation, state, ignore, 3 * SETTLED_S) as opened:
-        context = defaults.resolve_defaults(opened)
-        with lock.held(context, "federate") as locked:
+    with consul_connections.connect(state.identity().federation, state, ignore, 3 * SETTLED_S) as opened:
+        context = default_settings.resolve_defaults(opened)
+        with federation_lock.held(context, "federate") as locked:
             runner.run(locked)
 
 

@@ -19,20 +19,19 @@ from meshkit.base.model.changes import ComparedFact, StepResult
 from meshkit.base.model.federation import LIGHT_CHART, Federation
 from meshkit.clusters import clients, context_names, deletion_plans
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.mesh.federation import lock, runner, shared_state
-from meshkit.mesh.federation.backup import create
+from meshkit.mesh.federation import backup_creation, federation_lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.charts.description import ChartDescription
-from meshkit.mesh.federation.charts.official.adopt import installation, take_over, validation
-from meshkit.mesh.federation.charts.official.adopt.installation import Installation
-from meshkit.mesh.federation.charts.official.adopt.take_over import ChartOptions
+from meshkit.mesh.federation.charts.chart_description import ChartDescription
+from meshkit.mesh.federation.charts.official.adopt import adoption_checks, adoption_import, existing_consul
+from meshkit.mesh.federation.charts.official.adopt.adoption_import import ChartOptions
+from meshkit.mesh.federation.charts.official.adopt.existing_consul import Installation
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.install import dropped_objects
-from meshkit.mesh.federation.mesh_yaml import consul_chart
-from meshkit.mesh.federation.state.secrets import FederationSecrets
-from meshkit.mesh.federation.state.state_directory import AUTHORITY, SECRETS, State
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.install import release_objects
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.state_directory import AUTHORITY, SECRETS, State
+from meshkit.mesh.federation.state_files import FederationSecrets
+from meshkit.mesh.federation.steps import preflight_step
 from meshkit.mesh.pki.secret_types import GossipKey
 
 MIN_CLUSTERS = 2
@@ -65,33 +64,35 @@ def adopt(  # noqa: PLR0913 - the options of the command
         raise UsageError(
             "--adopt needs at least two different contexts", hint="pass the contexts: meshkit federate --adopt aks eks"
         )
-    source = _chart(consul_chart.get_keys(options))
+    source = _chart(mesh_file.get_chart_keys(options))
     state = State(name, caller.passphrase)
     session = clients.connect([PlainCluster(each, each) for each in named], caller.observe, caller.timeout_s)
-    read = session.each(lambda each: installation.find_installation(session.kube[each.name], session.helm(each.name)))
+    read = session.each(
+        lambda each: existing_consul.find_installation(session.kube[each.name], session.helm(each.name))
+    )
     found = tuple(read.values())
     identity = state.identity()
-    begun = identity.federation if identity and take_over.has_same_clusters(identity.federation, found) else None
-    leader = take_over.choose_primary(found, options.get("primary", ""), begun)
-    problems = tuple(validation.find_problems(found, leader, identity.id if identity and begun else ""))
-    compared = Comparison(named, installation.create_rows(found), problems)
+    begun = identity.federation if identity and adoption_import.has_same_clusters(identity.federation, found) else None
+    leader = adoption_import.choose_primary(found, options.get("primary", ""), begun)
+    problems = tuple(adoption_checks.find_problems(found, leader, identity.id if identity and begun else ""))
+    compared = Comparison(named, existing_consul.create_rows(found), problems)
     if problems:
         show(compared)
         raise CombinedError("can't adopt these installations as one federation; no changes were made", problems)
-    take_over.check_state_directory(state, found)
-    federation = begun or take_over.create_federation(found, name, leader, source)
+    adoption_import.check_state_directory(state, found)
+    federation = begun or adoption_import.create_federation(found, name, leader, source)
     with caller.connect(federation, state, all_of_them=True) as opened:
-        context = defaults.resolve_defaults(opened)
-        preflight.check_clusters(context, has_consul=True)
+        context = default_settings.resolve_defaults(opened)
+        preflight_step.check_clusters(context, has_consul=True)
 
         def ask() -> None:
-            consequences = (BACKUP, *take_over.list_consequences(found, federation))
+            consequences = (BACKUP, *adoption_import.list_consequences(found, federation))
             show(replace(compared, federation=federation, consequences=consequences))
             if not dry_run:
                 caller.confirm(f"adopt these {len(found)} installations as federation {federation.name}?")
 
         losses = _describe_losses(found, federation)
-        deletion_plans.approve(context, dropped_objects.list_deletions(context), ask, losses=losses)
+        deletion_plans.approve(context, release_objects.list_dropped(context), ask, losses=losses)
         if dry_run:
             return None
         return federations.create_result(context, _take_over(caller, context, found))
@@ -110,8 +111,8 @@ def _chart(given: Mapping[str, str]) -> ChartOptions:
 
     Empty fields mean HashiCorp's repository and the newest version that is installed.
     """
-    problem = next(consul_chart.problems(given, Path.cwd()), None)
-    found = ChartDescription() if problem else consul_chart.choose_chart(given, Path.cwd())
+    problem = next(mesh_file.find_chart_problems(given, Path.cwd()), None)
+    found = ChartDescription() if problem else mesh_file.choose_chart(given, Path.cwd())
     if found.kind == LIGHT_CHART:
         problem = Problem(("chart",), "meshkit can adopt only installations of the official chart", "remove --chart")
     if problem:
@@ -132,7 +133,7 @@ def _read_snapshots(caller: Caller, federation: Federation, found: Sequence[Inst
         state.use({AUTHORITY: one.secrets.ca.encode(), SECRETS: secrets.dump()}, is_confirmed=False)
         with caller.connect(federation, state, all_of_them=True) as context:
             try:
-                snapshots[one.datacenter] = create.read_snapshot(context, context.get_cluster(one.datacenter))
+                snapshots[one.datacenter] = backup_creation.read_snapshot(context, context.get_cluster(one.datacenter))
             except MeshkitError as error:
                 error.text = f"can't back up Consul's data before the adoption: {error.text}"
                 error.hint = (
@@ -146,7 +147,9 @@ def _read_snapshots(caller: Caller, federation: Federation, found: Sequence[Inst
 def _save_snapshots(context: Context, found: Sequence[Installation], snapshots: Mapping[str, spool.Content]) -> None:
     """Save a backup. Also keep each snapshot as a file that Consul can restore without the federation."""
     versions = {one.datacenter: one.version for one in found}
-    path = create.store(context, replace(create.create_without_data(context), snapshots=snapshots, versions=versions))
+    path = backup_creation.store(
+        context, replace(backup_creation.create_without_data(context), snapshots=snapshots, versions=versions)
+    )
     for name, content in snapshots.items():
         PrivateFolder(path.parent).write(f"before-adoption-{name}.snap", spool.split(content))
     context.observe(Note(f"saved a backup, and a snapshot of each installation, in {path.parent}"))
@@ -156,8 +159,8 @@ def _take_over(caller: Caller, context: Context, found: Sequence[Installation]) 
     """Create the state directory, store the desired state in all clusters and run the steps of ``federate``."""
     is_continued = any(one.marker for one in found)  # the first run has saved the data before it marked a cluster
     snapshots = {} if is_continued else _read_snapshots(caller, context.federation, found)
-    with lock.held(context) as locked:
-        take_over.import_secrets(context.state, found, context.federation)
+    with federation_lock.held(context) as locked:
+        adoption_import.import_secrets(context.state, found, context.federation)
         if snapshots:
             _save_snapshots(locked, found, snapshots)
         shared_state.publish_everywhere(locked)

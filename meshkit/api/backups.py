@@ -17,18 +17,15 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.clusters.context_names import find_context
-from meshkit.mesh.federation import lock, runner, shared_state, state_refresh
-from meshkit.mesh.federation.backup import verification
-from meshkit.mesh.federation.backup.archive import Backup
-from meshkit.mesh.federation.backup.create import create_backup, find_key_error
-from meshkit.mesh.federation.backup.secret_files import create_file
+from meshkit.mesh.federation import backup_archive, federation_lock, restore_steps, runner, shared_state
+from meshkit.mesh.federation.backup_archive import Backup, create_file
+from meshkit.mesh.federation.backup_creation import create_backup, find_key_error
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults, lookup
-from meshkit.mesh.federation.restore import restore_steps
+from meshkit.mesh.federation.desired import default_settings, federation_lookup
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state.state_directory import AUTHORITY, IDENTITY, FederationIdentity, State
+from meshkit.mesh.federation.state_directory import AUTHORITY, IDENTITY, FederationIdentity, State
 from meshkit.mesh.pki.authority import examine_key
 from meshkit.services.exports import export_installation
 from meshkit.services.expose import proxy_installation, proxy_namespaces
@@ -97,8 +94,8 @@ def restore(  # noqa: PLR0913 - the options of the command
     _confirm(caller, federation, datacenter, backup, is_new=bool(context))
     with (
         caller.connect(federation, state, all_of_them=True) as opened,
-        lock.held(
-            export_installation.prepare(defaults.resolve_defaults(opened)), "recover" if context else "restore"
+        federation_lock.held(
+            export_installation.prepare(default_settings.resolve_defaults(opened)), "recover" if context else "restore"
         ) as locked,
     ):
         restore_steps.use_certificates(locked, backup)
@@ -121,7 +118,7 @@ def load_federation(caller: Caller, backup: Backup, *, dry_run: bool) -> tuple[F
 
 def _remove_damage(caller: Caller, backup: Backup) -> Backup:
     """Return a backup without its damaged keys, which earlier releases have saved unchecked."""
-    intact = verification.remove_damaged_files(backup)
+    intact = backup_archive.remove_damaged_files(backup)
     for name, content in backup.files.items():
         if intact.files.get(name) != content:
             caller.observe(Note(f"warning: ignoring the key in the backup's {name}, because the file is damaged"))
@@ -147,7 +144,7 @@ def _confirm(caller: Caller, federation: Federation, datacenter: Datacenter, bac
 
 def _plan(opened: Context, datacenter: Datacenter, backup: Backup, *, is_new: bool) -> tuple[StepResult, ...]:
     """Check the clusters, and return the plan up to the restore. The later steps depend on the restored data."""
-    context = export_installation.prepare(defaults.resolve_defaults(opened))
+    context = export_installation.prepare(default_settings.resolve_defaults(opened))
     restore_steps.use_certificates(context, backup)
     steps = restore_steps.create_steps(context.federation, datacenter.name, backup)
     end = [step.name for step in steps].index(restore_steps.TASK)
@@ -178,12 +175,12 @@ def _list_losses(federation: Federation, datacenter: Datacenter, backup: Backup)
 
 def _load_state(caller: Caller, known: FederationIdentity, backup: Backup) -> State:
     """Return the newest state. If a dry run has not saved the backup's newer files, keep these in memory."""
-    state = lookup.select(known.federation.name, caller.passphrase)
+    state = federation_lookup.select(known.federation.name, caller.passphrase)
     local = state.identity()
     if local and local.generation >= backup.identity.generation:
-        return lookup.load(caller, known)
+        return federation_lookup.load(caller, known)
     state.use(state.keep_ca_key(backup.files))
-    state_refresh.refresh(state, known, lookup.open_cluster, partial(lookup.find_contexts, known))
+    shared_state.refresh(state, known, federation_lookup.open_cluster, partial(federation_lookup.find_contexts, known))
     return state
 
 
@@ -208,7 +205,7 @@ def _import_state(backup: Backup, *, dry_run: bool) -> FederationIdentity:
     contexts = federation.contexts
     if any(dc.context not in names for dc in federation.datacenters):
         # The machine that created the backup can have other names for them.
-        contexts |= lookup.find_contexts(saved)
+        contexts |= federation_lookup.find_contexts(saved)
     return saved.with_contexts(contexts)
 
 
@@ -217,7 +214,7 @@ def _confirm_generation(caller: Caller, state: State, identity: FederationIdenti
 
     With this generation, the secondaries accept the older settings.
     """
-    newest = shared_state.find_generation(identity, lookup.open_cluster)
+    newest = shared_state.find_generation(identity, federation_lookup.open_cluster)
     if newest <= identity.generation:
         return identity
     caller.say(
@@ -238,7 +235,7 @@ def _find_datacenter(federation: Federation, backup: Backup, name: str) -> Datac
         raise UsageError(
             f"the backup contains no data for datacenter {name}", hint=f"use one of: {', '.join(backup.snapshots)}"
         )
-    if not verification.is_complete(backup.snapshots[name]):
+    if not backup_archive.is_complete(backup.snapshots[name]):
         raise MeshkitError(f"the backup's data of datacenter {name} is damaged", hint="use another backup")
     return found
 

@@ -15,7 +15,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import AnySession
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import find_datacenter
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import bandwidth_paths
 from meshkit.probes.bandwidth import bandwidth_settings, transfers
 from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport, Direction

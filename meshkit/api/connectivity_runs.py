@@ -37,7 +37,7 @@ from meshkit.diagnosis.support.bundle_collection import create_redactor
 from meshkit.diagnosis.support.bundle_content import Redactor
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.report import connectivity_output, status_output
 from meshkit.report.connectivity_output import plan_as_text
 

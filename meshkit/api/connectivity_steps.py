@@ -29,7 +29,7 @@ from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.exposed.collect import ports
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation import user_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_runs import PreparedRun, ProbePlan
 from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
@@ -237,7 +237,7 @@ def _deny(direction: Direction) -> Outcome:
     before = direction.fetch("/")
     if before["status"] != HTTPStatus.OK:
         return Outcome("fail", f"the request failed even before the denial: {_describe(before)}")
-    service_intentions.write(context, Intention(get_identity(caller), get_identity(direction.server), "deny"))
+    user_intentions.write(context, Intention(get_identity(caller), get_identity(direction.server), "deny"))
 
     def pending() -> str:
         states = proxy_status.get_states(direction.exposure, {caller: proxy_status.read_pods(context, caller)})

@@ -24,18 +24,17 @@ from meshkit.clusters import deletion_plans
 from meshkit.clusters.procedures import Step
 from meshkit.deploy import chart_files
 from meshkit.mesh.consul import versions
-from meshkit.mesh.federation import lock, node_loss
-from meshkit.mesh.federation.backup import create
+from meshkit.mesh.federation import backup_creation, federation_lock, node_loss
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.charts.description import read_chart
+from meshkit.mesh.federation.charts.chart_description import read_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import dropped_objects, upgrade_target
-from meshkit.mesh.federation.mesh_yaml import consul_chart
-from meshkit.mesh.federation.rotation import catalog, due, other_tokens
-from meshkit.mesh.federation.rotation.replacement import save_secrets
+from meshkit.mesh.federation.install import release_objects
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.rotation import rotation_plans, token_rotation
+from meshkit.mesh.federation.rotation.secret_replacement import save_secrets
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state.unfinished import MESH_CA, ORDER
-from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan, route
+from meshkit.mesh.federation.state_directory import MESH_CA_ROTATION, ROTATION_ORDER
+from meshkit.mesh.federation.upgrade import datacenter_upgrades, upgrade_plan, upgrade_route
 from meshkit.report import upgrade_output
 from meshkit.services.expose import proxy_namespaces
 
@@ -45,7 +44,7 @@ ROTATIONS = "rotations"
 
 def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: bool, dry_run: bool) -> Result:
     """Show the plan, ask for confirmation, upgrade all datacenters, and replace the secrets that may have leaked."""
-    moves = plan.create_plan(context, target, partial=dry_run)
+    moves = upgrade_plan.create_plan(context, target, partial=dry_run)
     began = context.clock.monotonic()
     changes = tuple(
         Change("update", f"Consul to {target.consul}", move.datacenter.name, move.before.error)
@@ -67,7 +66,7 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
     if dry_run:
         upgraded_at = began
     else:
-        with lock.held(context, "upgrade") as locked:
+        with federation_lock.held(context, "upgrade") as locked:
             upgraded = _upgrade_all(locked, moves, leaked, force=force)
             upgraded_at = context.clock.monotonic()
             if due:
@@ -80,8 +79,8 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
 
 def _list_deletions(context: Context, moves: Sequence[DatacenterUpgrade]) -> list[Deletion]:
     """Return what Helm deletes at any stop or at the target."""
-    states = plan.list_desired_states(context.federation, moves)
-    found = (dropped_objects.list_deletions(replace(context, federation=desired)) for desired in states)
+    states = upgrade_plan.list_desired_states(context.federation, moves)
+    found = (release_objects.list_dropped(replace(context, federation=desired)) for desired in states)
     return list(dict.fromkeys(chain.from_iterable(found)))
 
 
@@ -91,7 +90,7 @@ def _upgrade_all(
     if not force:
         datacenter_upgrades.check_health(context, moves)
         if not all(move.is_done for move in moves):  # repeated runs must not push out the backups of old versions
-            create.save_automatic_backup(context)
+            backup_creation.save_automatic_backup(context)
     if leaked:
         mark_leaks(context, leaked)
     return datacenter_upgrades.upgrade_all(context, moves, force=force)
@@ -100,17 +99,17 @@ def _upgrade_all(
 def find_target(context: Context, consul: str, version: str, path: str) -> UpgradeTarget:
     """Return the version to upgrade to."""
     federation = context.federation
-    kind = consul_chart.find_kind(path, Path.cwd())
+    kind = mesh_file.find_chart_kind(path, Path.cwd())
     if kind and kind != federation.chart:
         raise UsageError(
             f"the federation has the {federation.chart_title} chart, which can't be changed", hint="remove --chart"
         )
     if kind or not path:
-        return upgrade_target.resolve_target(context, consul, version, "")
+        return upgrade_plan.resolve_target(context, consul, version, "")
     try:
         found = read_chart(path, Path.cwd())
     except chart_files.UnusableError as error:
-        raise UsageError(f"--chart: {error}", hint=consul_chart.create_hint(path, Path.cwd())) from error
+        raise UsageError(f"--chart: {error}", hint=mesh_file.create_chart_hint(path, Path.cwd())) from error
     if version and version != found.version:
         raise UsageError(f"{path} has version {found.version}, not {version}", hint="remove --chart-version")
     if found.kind != federation.chart:
@@ -118,12 +117,12 @@ def find_target(context: Context, consul: str, version: str, path: str) -> Upgra
             f"the federation uses the {federation.chart} chart, but {path} contains the {found.kind} chart",
             hint=f"use a {federation.chart} chart, or remove the federation and create a new one: meshkit destroy",
         )
-    return upgrade_target.resolve_target(context, consul, found.version, found.path)
+    return upgrade_plan.resolve_target(context, consul, found.version, found.path)
 
 
 def find_new_leaks(context: Context, moves: Sequence[DatacenterUpgrade]) -> frozenset[str]:
     """Return the rotations that an upgrade makes due, because it ends all leaks."""
-    return route.find_leaks_of_upgrade(context.federation, moves) if _is_safe(moves) else frozenset()
+    return upgrade_route.find_leaks_of_upgrade(context.federation, moves) if _is_safe(moves) else frozenset()
 
 
 def find_unfinished_leaks(context: Context, moves: Sequence[DatacenterUpgrade]) -> frozenset[str]:
@@ -139,32 +138,32 @@ def plan_leak_rotations(context: Context, names: Collection[str]) -> tuple[Chang
     """Return what ``replace_leaked_secrets`` will do. Leave out the details if Consul doesn't answer before its upgrade."""
     if not names:
         return ()
-    ordered = [name for name in ORDER if name in names]
+    ordered = [name for name in ROTATION_ORDER if name in names]
     with suppress(MeshkitError):
-        others = rotations.plan_other_tokens(context) if other_tokens.TASK in names else ()
+        others = rotations.plan_other_tokens(context) if token_rotation.OTHER_TOKENS in names else ()
         return (*rotations.plan_due(context, ordered), *others)
-    titles = {**due.TITLES, other_tokens.TASK: "all other ACL tokens"}
+    titles = {**rotation_plans.TITLES, token_rotation.OTHER_TOKENS: "all other ACL tokens"}
     return tuple(Change("replace", title) for name, title in titles.items() if name in names)
 
 
 def mark_leaks(context: Context, names: Collection[str]) -> None:
     """Make rotations due. This also works while Consul is down, because the upgrade may be its repair."""
     # Without a fingerprint, any value counts as leaked.
-    unknown = {name: "" for name in (MESH_CA, other_tokens.TASK) if name in names}
-    known = [name for name in ORDER if name in names and name not in unknown]
-    due.mark(context, known)
+    unknown = {name: "" for name in (MESH_CA_ROTATION, token_rotation.OTHER_TOKENS) if name in names}
+    known = [name for name in ROTATION_ORDER if name in names and name not in unknown]
+    rotation_plans.mark_due(context, known)
     save_secrets(context, lambda secrets: replace(secrets, due={**secrets.due, **unknown}))
-    if MESH_CA in names:
+    if MESH_CA_ROTATION in names:
         with suppress(MeshkitError):
-            due.mark(context, [MESH_CA])
+            rotation_plans.mark_due(context, [MESH_CA_ROTATION])
 
 
 def replace_leaked_secrets(context: Context, names: Collection[str]) -> None:
     """Run these due rotations in a locked federation. Raise MeshkitError if it is unhealthy afterwards."""
-    ordered = [name for name in ORDER if name in names]
-    with catalog.report_unfinished(context, ordered), node_loss.watch(context) as watched:
+    ordered = [name for name in ROTATION_ORDER if name in names]
+    with rotation_plans.report_unfinished(context, ordered), node_loss.watch(context) as watched:
         rotations.replace_due(watched, ordered)
-    if problem := catalog.find_problem(context, ordered):
+    if problem := rotation_plans.find_problem(context, ordered):
         raise problem
     proxy_namespaces.raise_skipped(context)
 
@@ -172,8 +171,8 @@ def replace_leaked_secrets(context: Context, names: Collection[str]) -> None:
 def add_leak_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
     """Return the steps of ``federate``, with one that makes rotations due if the new desired state ends all leaks."""
     identity = context.state.identity()
-    names = route.find_leaks(identity.federation) if identity and context.state.secrets() else frozenset()
-    if identity is None or not names or route.find_leaks(context.federation):
+    names = upgrade_route.find_leaks(identity.federation) if identity and context.state.secrets() else frozenset()
+    if identity is None or not names or upgrade_route.find_leaks(context.federation):
         return steps
     known = identity.federation
 

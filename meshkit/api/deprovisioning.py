@@ -14,12 +14,12 @@ from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
 from meshkit.base.model.changes import Approvals, Change, Deletion
 from meshkit.clusters.backends.clock import SystemClock
+from meshkit.mesh.federation import state_directory
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import lookup
-from meshkit.mesh.federation.mesh_yaml.build import MeshFile
-from meshkit.mesh.federation.state import state_directory
-from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
+from meshkit.mesh.federation.state_directory import FederationIdentity, State
 from meshkit.provision.clouds import LAB
 from meshkit.provision.inventory import Inventory, list_federations
 from meshkit.provision.losses import Losses, UnplannedError, require
@@ -265,7 +265,7 @@ def _update_federation(caller: Caller, removal: Removal, found: FederationIdenti
 
 
 def _connect(caller: Caller, found: FederationIdentity) -> AbstractContextManager[Context]:
-    state = lookup.load(caller, found)
+    state = federation_lookup.load(caller, found)
     return caller.connect((state.identity() or found).federation, state)
 
 

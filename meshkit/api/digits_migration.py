@@ -11,10 +11,10 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.protected_objects import is_own_secret
 from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS
-from meshkit.mesh.federation import compare_and_set, service_failover
-from meshkit.mesh.federation.config_entries import stores
+from meshkit.mesh.federation import entry_store, service_failover
+from meshkit.mesh.federation.charts import chart_choice
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.manifests import CA_COPIES
+from meshkit.mesh.federation.mesh_manifests import CA_COPIES
 
 (CREDENTIALS,) = CA_COPIES
 NAMESPACE = CREDENTIALS.namespace
@@ -41,7 +41,7 @@ def remove(context: Context, releases: Mapping[str, Sequence[str]]) -> None:
         for service in services:
             service_failover.remove(context, service)
         for kind in (RESOLVER, INTENTIONS, SERVICE_DEFAULTS):
-            compare_and_set.rewrite(stores.create_store(context), lambda _, __: None, services, kind=kind)
+            entry_store.rewrite(chart_choice.create_entry_store(context), lambda _, __: None, services, kind=kind)
         context.each(lambda dc: _uninstall(context, dc, old[dc.name]))
     identity = context.state.identity()
     accessor = uuid.uuid5(uuid.NAMESPACE_URL, f"meshkit:{identity.id if identity else ''}:digits")

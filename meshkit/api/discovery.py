@@ -14,8 +14,8 @@ from meshkit.base.model.federation_state import Candidate
 from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import inventory, lookup
-from meshkit.mesh.federation.mesh_yaml import consul_chart
+from meshkit.mesh.federation.desired import cluster_inventory, federation_lookup
+from meshkit.mesh.federation.mesh_yaml import mesh_file
 
 TIMEOUT_S = cluster_selection.TIMEOUT_S
 
@@ -27,9 +27,9 @@ def find_contexts(caller: Caller, selectors: Sequence[str], name: str, options: 
     """
     wanted = tags.parse_selectors(selectors)
     namespace = options.get("namespace", "")
-    identity = lookup.find(name or DEFAULT_FEDERATION, namespace)
+    identity = federation_lookup.find(name or DEFAULT_FEDERATION, namespace)
     members = identity.federation.datacenters if identity else ()
-    chart = identity.federation.chart if identity else _choose_chart(consul_chart.get_keys(options))
+    chart = identity.federation.chart if identity else _choose_chart(mesh_file.get_chart_keys(options))
     found = find_candidates(caller, selectors, namespace or DEFAULT_NAMESPACE, TIMEOUT_S, chart)
     chosen = [each for each in found if tags.has_tags(each.tags, wanted)]
     for each in found:
@@ -37,19 +37,19 @@ def find_contexts(caller: Caller, selectors: Sequence[str], name: str, options: 
             caller.say(f"{each.context}: skipped, because its tags are unknown: {each.error}")
     if not chosen:
         raise UsageError(f"no cluster has the tags {', '.join(selectors)}", hint="list all tags: meshkit discover")
-    duplicates = inventory.find_duplicates(chosen, [dc.context for dc in members])
+    duplicates = cluster_inventory.find_duplicates(chosen, [dc.context for dc in members])
     for context, kept in duplicates.items():
         caller.say(f"{context}: skipped, because context {kept} uses the same cluster")
     chosen = [each for each in chosen if each.context not in duplicates]
     owners = {each.federation for each in chosen}
-    inventory.require_joinable(chosen, name or (len(owners) == 1 and owners.pop()) or DEFAULT_FEDERATION)
+    cluster_inventory.require_joinable(chosen, name or (len(owners) == 1 and owners.pop()) or DEFAULT_FEDERATION)
     return [each.context for each in chosen]
 
 
 def _choose_chart(options: Mapping[str, str]) -> str:
     """Return the kind of chart, or an empty string if it is not set or invalid. Invalid options are reported later."""
     here = Path.cwd()
-    return "" if any(consul_chart.problems(options, here)) else consul_chart.choose_chart(options, here).kind
+    return "" if any(mesh_file.find_chart_problems(options, here)) else mesh_file.choose_chart(options, here).kind
 
 
 def find_candidates(
@@ -63,5 +63,5 @@ def find_candidates(
     wanted = tags.parse_selectors(selectors)
     bare = cluster_selection.list_candidates()
     caller.observe(Progress("discover", f"connecting to {len(bare)} clusters"))
-    found = inventory.Inventory(clients.open_unasked, SystemClock(), namespace, timeout_s, chart).take(bare)
+    found = cluster_inventory.Inventory(clients.open_unasked, SystemClock(), namespace, timeout_s, chart).take(bare)
     return tuple(each for each in found if tags.has_tags(each.tags, wanted) or (each.error and wanted))

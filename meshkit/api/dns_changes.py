@@ -10,9 +10,9 @@ from typing import Any
 import yaml
 
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.federation import lock
+from meshkit.mesh.federation import federation_lock
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import configuration, forwarding, manual_commands
+from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
 
 
 @dataclass(frozen=True)
@@ -28,19 +28,19 @@ def change(context: Context, *, enabled: bool, dry_run: bool) -> list[DnsChange]
     """Enable or disable the forwarding, and return the change in each datacenter."""
 
     def plan(dc: Datacenter) -> DnsChange:
-        found = configuration.read(context.kube[dc.name], dc)
+        found = dns_configuration.read(context.kube[dc.name], dc)
         diff = _format_diff(found.current, found.enabled if enabled else found.disabled, f"{dc.name} {found.name}")
-        return DnsChange(dc.name, diff, manual_commands.create_commands(context, dc, found, enabled=enabled))
+        return DnsChange(dc.name, diff, dns_forwarding.create_commands(context, dc, found, enabled=enabled))
 
     def apply(locked: Context, dc: Datacenter) -> DnsChange:
-        before = configuration.read(locked.kube[dc.name], dc)
-        commands = (forwarding.enable if enabled else forwarding.disable)(locked, dc)
-        after = configuration.read(locked.kube[dc.name], dc)
+        before = dns_configuration.read(locked.kube[dc.name], dc)
+        commands = (dns_forwarding.enable if enabled else dns_forwarding.disable)(locked, dc)
+        after = dns_configuration.read(locked.kube[dc.name], dc)
         return DnsChange(dc.name, _format_diff(before.current, after.current, f"{dc.name} {after.name}"), commands)
 
     if dry_run:
         return list(context.each(plan).values())
-    with lock.held(context, "dns") as locked:
+    with federation_lock.held(context, "dns") as locked:
         return list(locked.each(partial(apply, locked)).values())
 
 

@@ -23,7 +23,7 @@ from meshkit.base.model.exposure import DEFAULT, ExposeRequest, Exposure, Place,
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import cluster_selection
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation import federation_lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import export_installation, export_reader, export_removal
@@ -233,7 +233,7 @@ def _store(context: Context, required: Collection[Place], *, dry_run: bool) -> R
     step = replace(
         proxy_installation.STEP, plan=lambda _: plan[0].changes, act=partial(proxy_installation.act, required=required)
     )
-    with lock.held(context, "expose") as locked:
+    with federation_lock.held(context, "expose") as locked:
         shared_state.publish_everywhere(locked)
         return Result(context.federation, runner.run(locked, [step]))
 

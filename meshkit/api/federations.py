@@ -31,21 +31,29 @@ from meshkit.clusters.procedures import Step
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.access_checks import CHECKS, Answer, TestedState
-from meshkit.mesh.federation import anonymous_access, deadlines, lock, node_loss, observe, runner, shared_state
+from meshkit.mesh.federation import (
+    certificate_deadlines,
+    federation_lock,
+    gitops_rendering,
+    mesh_observation,
+    node_loss,
+    runner,
+    shared_state,
+    slow_observations,
+)
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults, desired_state
+from meshkit.mesh.federation.desired import default_settings, desired_state
 from meshkit.mesh.federation.desired.desired_state import DesiredState
-from meshkit.mesh.federation.desired.merge import switch_exports, switch_observer
-from meshkit.mesh.federation.gitops import rendering
-from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter
-from meshkit.mesh.federation.install import dropped_objects, releases
+from meshkit.mesh.federation.desired.settings_merge import switch_exports, switch_observer
+from meshkit.mesh.federation.gitops_rendering import RenderedDatacenter
+from meshkit.mesh.federation.install import mesh_releases, release_objects
 from meshkit.mesh.federation.removal import leftovers, teardown
 from meshkit.mesh.federation.runner import STEPS
-from meshkit.mesh.federation.steps import trust, verify
-from meshkit.mesh.federation.upgrade import route
-from meshkit.mesh.federation.upgrade.plan import keep_release_series
+from meshkit.mesh.federation.steps import trust_step, verify_step
+from meshkit.mesh.federation.upgrade import upgrade_route
+from meshkit.mesh.federation.upgrade.upgrade_plan import keep_release_series
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan_output
 from meshkit.services.exports import export_installation, export_objects, export_removal
@@ -118,7 +126,7 @@ def federate(  # noqa: PLR0913 - the options of the command
     _check_new_members(wanted, known)
     with caller.connect(wanted, found.state) as opened:
         with shared_reads.shared(opened.clock):
-            context = keep_release_series(defaults.resolve_defaults(opened)).with_order(canary, parallel)
+            context = keep_release_series(default_settings.resolve_defaults(opened)).with_order(canary, parallel)
             for dc in wanted.datacenters:
                 if dc.context not in found.named:
                     caller.observe(Note("not named in this command; stays in the federation", dc.name))
@@ -150,7 +158,7 @@ def _find_deletions(context: Context) -> tuple[list[Deletion], bool]:
     ending, unwanted_observers, dropped = call_together(
         partial(export_removal.find_unwanted, context),
         partial(observer_installation.find_unwanted, context),
-        partial(dropped_objects.list_deletions, context),
+        partial(release_objects.list_dropped, context),
     )
     deletions = [*dropped, *export_removal.list_deletions(context, ending)]
     deletions += observer_installation.list_deletions(context, unwanted_observers)
@@ -188,7 +196,7 @@ def _confirm(caller: Caller, wanted: Federation, wider: Sequence[Change], questi
 def _check_new_members(wanted: Federation, known: Federation | None) -> None:
     """Raise errors of new clusters now. An existing cluster that is lost must not prevent renewals in the others."""
     if known is None:
-        defaults.refuse_outdated_chart(wanted)
+        default_settings.refuse_outdated_chart(wanted)
     members = {dc.name for dc in known.datacenters} if known else set()
     clients.open_clusters(tuple(dc for dc in wanted.datacenters if dc.name not in members))
 
@@ -210,10 +218,10 @@ def _format_clusters(context: Context) -> str:
 def _run(context: Context, shared: bytes | None, tests: AnonymousTests) -> Result:
     if not teardown.has_primary(context, ()):
         # The lease is in the primary's cluster. These steps don't need it, because two runs can't conflict in them.
-        with lock.held(context, with_lease=False) as locked:
+        with federation_lock.held(context, with_lease=False) as locked:
             runner.run(locked, [step for step in STEPS if step.is_independent])
     with (
-        lock.held(context, "federate") as held,
+        federation_lock.held(context, "federate") as held,
         leftovers.report_installation(context),
         node_loss.watch(held) as locked,
     ):
@@ -231,7 +239,7 @@ def _run(context: Context, shared: bytes | None, tests: AnonymousTests) -> Resul
 def create_result(context: Context, steps: tuple[StepResult, ...]) -> Result:
     """Return the result of ``federate``'s steps, with the gateways' addresses and the next deadline."""
     gateways, deadline = call_together(
-        partial(releases.get_gateway_addresses, context), partial(deadlines.find_deadline, context)
+        partial(mesh_releases.get_gateway_addresses, context), partial(certificate_deadlines.find_deadline, context)
     )
     return Result(context.federation, steps, gateways or {}, deadline=deadline)
 
@@ -247,14 +255,14 @@ def render(
             unread[datacenter] = error
 
         if found.state.identity() is None:
-            defaults.check_chart_for_rendering(opened)
-        context = defaults.resolve_defaults(opened, on_error=record_error)
-        rendered = rendering.render_datacenters(context, addresses, unread)
+            default_settings.check_chart_for_rendering(opened)
+        context = default_settings.resolve_defaults(opened, on_error=record_error)
+        rendered = gitops_rendering.render_datacenters(context, addresses, unread)
         if make and any(one.secrets is None for one in rendered):
             with context.state.locked():
-                trust.create_credentials(context)
+                trust_step.create_credentials(context)
             quiet = replace(context, observe=ignore)  # the first rendering has shown the warnings
-            rendered = rendering.render_datacenters(quiet, addresses, unread)
+            rendered = gitops_rendering.render_datacenters(quiet, addresses, unread)
         context, _ = exposing.add_requests(caller, context, found.federation.expose)
         proxy_namespaces.raise_all([*context.skipped.values()])
     return tuple(_add_proxies(context.federation, one) for one in rendered)
@@ -279,8 +287,8 @@ class AnonymousTests:
 
     def add_to(self, steps: Sequence[Step[Context]]) -> list[Step[Context]]:
         """Return the steps with a ``verify`` that runs the tests while it waits for its own requests."""
-        act = partial(verify.act, meanwhile=self._send)
-        return [replace(step, act=act) if step.name == verify.TASK else step for step in steps]
+        act = partial(verify_step.act, meanwhile=self._send)
+        return [replace(step, act=act) if step.name == verify_step.TASK else step for step in steps]
 
     def report(self, context: Context) -> None:
         """Warn of the tests without a clear answer, and raise MeshkitError if a server has accepted a request."""
@@ -295,11 +303,13 @@ class AnonymousTests:
         raise failure
 
     def _send(self, context: Context) -> None:
-        self._answers = anonymous_access.read_answers(context)
+        self._answers = slow_observations.read_anonymous_answers(context)
 
     def _create_errors(self, context: Context) -> tuple[MeshkitError, ...]:
-        state = observe.observe(context)
-        state = replace(state, datacenters=tuple(route.add_hint(context.federation, dc) for dc in state.datacenters))
+        state = mesh_observation.observe(context)
+        state = replace(
+            state, datacenters=tuple(upgrade_route.add_hint(context.federation, dc) for dc in state.datacenters)
+        )
         accepted = tuple(each for each in self._answers if each.is_accepted)
         results = health_check.run(TestedState(**vars(state), answers=accepted), CHECKS)
         return tuple(MeshkitError(each.detail, each.hint, code=each.code) for each in results if each.verdict == "fail")

@@ -101,11 +101,11 @@ class Fleet:
     ) -> tuple[Candidate, ...]:
         """Return the clusters with these tags (default: all), and the unreachable ones, like ``meshkit discover``."""
         from meshkit.api import discovery
-        from meshkit.mesh.federation.desired import inventory
+        from meshkit.mesh.federation.desired import cluster_inventory
 
         with self._attend() as caller:
             found = discovery.find_candidates(caller, as_pairs(tags), namespace, units.parse_timeout(timeout))
-        return inventory.exclude_duplicates(found)
+        return cluster_inventory.exclude_duplicates(found)
 
     def provision(
         self,
@@ -420,7 +420,7 @@ class Fleet:
         """
         from meshkit.api.traces import tracers
         from meshkit.api.traces.options import parse_options
-        from meshkit.mesh.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
         with self._attend() as caller:
             options = parse_options(
@@ -439,7 +439,7 @@ class Fleet:
 
     def mesh(self, name: str = "", *, contexts: Sequence[str] = (), namespace: str = "") -> Mesh:
         """Return the federation with this name or these contexts (default: the only one), without connecting yet."""
-        from meshkit.mesh.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
         return Mesh(self._attend, FederationChoice(name, as_texts(contexts), namespace))
 
@@ -456,7 +456,7 @@ class Fleet:
 
         With the ``context`` of a new cluster, re-create a lost datacenter there, like ``meshkit recover``.
         """
-        from meshkit.mesh.federation.backup.secret_files import read_backup
+        from meshkit.mesh.federation.backup_archive import read_backup
 
         with self._attend() as caller:
             backup = read_backup(Path(file), as_bytes(passphrase) or caller.passphrase, caller.ask_passphrase)

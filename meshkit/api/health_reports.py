@@ -24,8 +24,8 @@ from meshkit.diagnosis.health import health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.trace import issues
 from meshkit.mesh.consul import versions
+from meshkit.mesh.federation import state_directory
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state import unfinished
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 from meshkit.services.expose import proxy_config
 from meshkit.services.expose.pod import proxy_names
@@ -43,8 +43,8 @@ def read_status(context: Context) -> FederationState:
     return replace(
         state,
         datacenters=tuple(replace(dc, programs=programs.get(dc.name, ())) for dc in state.datacenters),
-        unfinished_rotations=unfinished.find_unfinished(context.state),
-        old_root_until=unfinished.find_sidecar_deadline(context.state, state.seen_at),
+        unfinished_rotations=state_directory.find_unfinished(context.state),
+        old_root_until=state_directory.find_sidecar_deadline(context.state, state.seen_at),
         is_gitops=context.federation.gitops,
     )
 

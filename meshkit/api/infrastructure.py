@@ -10,13 +10,12 @@ from pathlib import Path
 from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import Change, Deletion, ProvisionedCluster
 from meshkit.clusters.backends.clock import SystemClock
+from meshkit.mesh.federation import gitops_files, state_directory
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import lookup
-from meshkit.mesh.federation.gitops import files
-from meshkit.mesh.federation.mesh_yaml import build
-from meshkit.mesh.federation.mesh_yaml.build import MeshFile
-from meshkit.mesh.federation.state import state_directory
-from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
+from meshkit.mesh.federation.state_directory import FederationIdentity, State
 from meshkit.provision import configuration
 from meshkit.provision.cloud_provider import CloudProvider
 from meshkit.provision.clouds import CLOUDS
@@ -50,14 +49,14 @@ def read(caller: Caller, file: str) -> MeshFile:
     """Read and validate a mesh.yaml, or standard input for ``-``."""
     known = (*state_directory.known(), *list_federations(state_directory.root()))
     hint = "correct the file, or name another one with --file. To see an example, run meshkit up --help"
-    return build.load_file(file, known=known, note=caller.say, hint=hint)
+    return mesh_file.load_file(file, known=known, note=caller.say, hint=hint)
 
 
 @contextmanager
 def open_clusters(caller: Caller, described: MeshFile) -> Iterator[Provisioner]:
     """Lock and read the inventory of a file's federation."""
     name = described.federation.name
-    lookup.select(name, caller.passphrase)
+    federation_lookup.select(name, caller.passphrase)
     inventory = Inventory(
         root=state_directory.root(),
         federation=name,
@@ -72,7 +71,11 @@ def open_clusters(caller: Caller, described: MeshFile) -> Iterator[Provisioner]:
 def find_federation(described: MeshFile, contexts: Sequence[str]) -> FederationIdentity | None:
     """Find a file's federation on this machine or in these contexts."""
     wanted = described.federation
-    return lookup.find(wanted.name, wanted.primary.namespace, contexts) if contexts else State(wanted.name).identity()
+    return (
+        federation_lookup.find(wanted.name, wanted.primary.namespace, contexts)
+        if contexts
+        else State(wanted.name).identity()
+    )
 
 
 def render(caller: Caller, file: str, folder: Path | None) -> tuple[Path, ...]:
@@ -84,4 +87,6 @@ def render(caller: Caller, file: str, folder: Path | None) -> tuple[Path, ...]:
     specs = {name: spec for name, spec in described.clusters.items() if spec.cloud in CLOUDS}
     if not specs:
         raise UsageError(f"{file} describes no cluster in a cloud", hint="set a datacenter's keys cloud and region")
-    return files.write_tree(folder, configuration.render(described.federation.name, specs, described.backend), {})
+    return gitops_files.write_tree(
+        folder, configuration.render(described.federation.name, specs, described.backend), {}
+    )

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
     from meshkit.mesh.federation.context import Context
-    from meshkit.mesh.federation.desired.lookup import FederationChoice
+    from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
@@ -102,10 +102,10 @@ class Mesh:
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""
-        from meshkit.mesh.federation.config_entries import service_intentions
+        from meshkit.mesh.federation import user_intentions
 
         with self._read() as (_, context):
-            return service_intentions.list_intentions(context)
+            return user_intentions.list_intentions(context)
 
     def allow(self, source: str, destination: str, *, dry_run: bool = False) -> bool:
         """Let a service connect to another one, and wait for all datacenters. Return whether anything changed."""
@@ -504,13 +504,13 @@ class Mesh:
             )
 
     def _set_intention(self, source: str, destination: str, action: Action | None, *, dry_run: bool) -> bool:
-        from meshkit.mesh.federation.config_entries import service_intentions
+        from meshkit.mesh.federation import user_intentions
 
-        source, destination = map(service_intentions.validate_service_name, (source, destination))
+        source, destination = map(user_intentions.validate_service_name, (source, destination))
         with self._connect() as (_, context):
             if action is None:
-                return service_intentions.remove(context, source, destination, dry_run=dry_run)
-            return service_intentions.write(context, Intention(source, destination, action), dry_run=dry_run)
+                return user_intentions.remove(context, source, destination, dry_run=dry_run)
+            return user_intentions.write(context, Intention(source, destination, action), dry_run=dry_run)
 
     @contextmanager
     def _read(self, *, partial: bool = False) -> Iterator[tuple[Caller, Context]]:

@@ -16,7 +16,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import AnySession
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.datacenter_values import schedule_values
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.probes.control import port_budget, run_warnings
 from meshkit.probes.node_control import collector_reader, node_agents, node_selection

@@ -9,8 +9,8 @@ from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import lookup
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.probes.evaluation.connection_layers import NETWORK
 from meshkit.probes.plain.plain_settings import PODS, AgentSettings
 from meshkit.probes.probe_report import ProbeReport
@@ -37,7 +37,7 @@ def _probe(
 ) -> tuple[Mapping[str, str], ProbeReport]:
     """Return the contexts by their names in the report, and the report. Use a federation's mesh probes if possible."""
     pace = parse_pace(count=10, interval="100ms")
-    choice = FederationChoice(federation or lookup.find_common([*sources, destination], ""))
+    choice = FederationChoice(federation or federation_lookup.find_common([*sources, destination], ""))
     if not choice.name:
         named = {f"cluster-{number}": context for number, context in enumerate((destination, *sources))}
         caller.confirm(f"measure the latency with temporary pods in {', '.join(named.values())}?")

@@ -15,7 +15,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import discover
+from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.plain_agents import AgentPodRules
 from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
@@ -72,7 +72,7 @@ class ClusterChoice:
         except MeshkitError:  # a federation needs all of its contexts, and ``connect`` reports the error
             return False
         namespace = self.namespace or DEFAULT_NAMESPACE
-        markers, errors = discover.read_markers(lambda context: kube[context], named, namespace)
+        markers, errors = federation_lookup.read_markers(lambda context: kube[context], named, namespace)
         if not markers:
             # Other errors, such as a damaged or newer ConfigMap, come from a federation.
             return any(not isinstance(error, ForbiddenError | UnreachableError) for error in errors.values())

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from meshkit.base.errors import UsageError
 from meshkit.base.files.private_folder import PrivateFolder
-from meshkit.mesh.federation.gitops.files import check_secrets_folder
+from meshkit.mesh.federation.gitops_files import check_secrets_folder
 from meshkit.probes.blackbox import blackbox_import
 from meshkit.probes.blackbox.blackbox_import import ProbeImport
 

@@ -13,13 +13,13 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
 from meshkit.base.model.federation import Federation
 from meshkit.base.platforms.nat_ports import get_nat
+from meshkit.mesh.federation import state_directory
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs
 from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
-from meshkit.mesh.federation.state import state_directory
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 from meshkit.probes.control import agent_runs, port_budget, run_warnings
 from meshkit.probes.evaluation import expect as expectations
 from meshkit.probes.evaluation import slo

@@ -14,10 +14,10 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import deletion_plans
-from meshkit.mesh.federation import lock
+from meshkit.mesh.federation import federation_lock
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import probe_credentials, recorded_changes, run_warnings, schedule_release, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
@@ -54,7 +54,7 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
         deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
         began = time.monotonic()
         if not dry_run:
-            with lock.held(context) as locked:
+            with federation_lock.held(context) as locked:
                 mesh_schedules.deploy_schedule(locked, loaded)
     changes = tuple(Change("replace", f"scheduled probe {spec.name}") for spec in wanted)
     return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
@@ -94,5 +94,5 @@ def delete_schedule(caller: Caller, context: Context, *, dry_run: bool = False) 
         return any(context.each(lambda dc: context.helm(dc.name).release(SCHEDULE_RELEASE, dc.namespace)).values())
     question = f"delete the schedule in {', '.join(dc.name for dc in context.clusters)}?"
     deletion_plans.approve(context, schedule_release.list_deletions(context), partial(caller.confirm, question))
-    with lock.held(context) as locked:
+    with federation_lock.held(context) as locked:
         return mesh_schedules.remove_schedule(locked)

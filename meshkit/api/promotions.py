@@ -14,22 +14,20 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.federation import lock, node_loss, runner
-from meshkit.mesh.federation.backup.create import STEP as BACKUP
-from meshkit.mesh.federation.backup.create import STEP_WITHOUT_PRUNING
-from meshkit.mesh.federation.backup.secret_files import read_backup
+from meshkit.mesh.federation import federation_lock, node_loss, runner, state_directory
+from meshkit.mesh.federation.backup_archive import read_backup
+from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.backup_creation import STEP_WITHOUT_PRUNING
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.mesh.federation.desired import lookup
-from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.promotion import course as courses
-from meshkit.mesh.federation.promotion import losses, outdated_state, refusals, steps
-from meshkit.mesh.federation.promotion.course import Course
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
+from meshkit.mesh.federation.promotion import promotion_course, promotion_steps, replicated_data
+from meshkit.mesh.federation.promotion.promotion_course import Course
 from meshkit.mesh.federation.removal import datacenter_removal
-from meshkit.mesh.federation.rotation import catalog
-from meshkit.mesh.federation.rotation.replacement import CHECK
-from meshkit.mesh.federation.state import unfinished
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.rotation import rotation_plans
+from meshkit.mesh.federation.rotation.secret_replacement import CHECK
+from meshkit.mesh.federation.state_directory import State
 from meshkit.report import plan_output
 from meshkit.services.expose import desired_exposures, proxy_namespaces
 
@@ -54,18 +52,18 @@ def promote(caller: Caller, choice: FederationChoice, request: Request, *, dry_r
     """Run or plan a promotion, or update this machine's state if another machine has run it."""
     name = request.datacenter
     federation, state = _find(caller, choice, request, dry_run=dry_run)
-    refusals.check_installation(federation)
+    promotion_course.check_installation(federation)
     state.require_complete()
     followed = _follow(caller, state, name, dry_run=dry_run)
     if request.unreachable and not state.is_confirmed:
         for successor in (dc for dc in federation.datacenters if dc.name == name):
-            outdated_state.trust_successor(state, successor)
+            promotion_course.trust_successor(state, successor)
     identity = state.identity()
     with caller.connect(identity.federation if identity else federation, state) as context:
         _check_name(context, name)
         if context.federation.primary.name == name and not context.federation.promotion:
             return Result(context.federation, followed, datacenters=(name,))
-        course = courses.choose(context, name, unreachable=request.unreachable, skip=request.skip)
+        course = promotion_course.choose(context, name, unreachable=request.unreachable, skip=request.skip)
         return _promote(caller, context, course, dry_run=dry_run)
 
 
@@ -81,16 +79,16 @@ def _find(caller: Caller, choice: FederationChoice, request: Request, *, dry_run
 def _follow(caller: Caller, state: State, name: str, *, dry_run: bool) -> tuple[StepResult, ...]:
     """Take the state from a datacenter that is already the primary, and return that change."""
     known = state.identity()
-    promoted = outdated_state.find_promoted(state, name)
+    promoted = promotion_course.find_promoted(state, name)
     if known is None or promoted is None:
         return ()
     if not (known.federation.promotion and known.federation.promotion.new == name):
-        lookup.show_changes(
+        federation_lookup.show_changes(
             caller, f"according to its cluster, {name} is already the primary:", known, promoted.federation
         )
         if not dry_run:
             caller.confirm(f"replace this machine's settings and secrets with those in {name}?")
-    outdated_state.follow(state, promoted)
+    promotion_course.follow(state, promoted)
     if not dry_run:
         with state.locked():
             pass  # the lock saves the newer files
@@ -111,7 +109,9 @@ def _promote(caller: Caller, context: Context, course: Course, *, dry_run: bool)
     after = replace(context, federation=course.after)
     after = desired_exposures.with_exposures(after, removals.list_kept_exposures(context, course.leaving))
     first_steps = _create_first_steps(course, after.federation)
-    takeover = steps.create_takeover(after.federation, caller.confirm, rotations.list_renewals(after.federation))
+    takeover = promotion_steps.create_takeover(
+        after.federation, caller.confirm, rotations.list_renewals(after.federation)
+    )
     lost = StepResult("data", 0.0, _list_losses(after, course))
     planned = (lost, *runner.run_dry(after, [*first_steps, *takeover]), _plan_rest(course))
     if course.leaving:
@@ -134,9 +134,9 @@ def _run(
     promotion = course.promotion
     holder = course.before.primary.name if course.before.primary.name not in promotion.lost else promotion.new
     before = replace(after, federation=after.federation.with_primary(holder))
-    with lock.held(before, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
+    with federation_lock.held(before, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
         results = runner.run(watched, first_steps)
-    with lock.held(after, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
+    with federation_lock.held(after, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
         return (*results, *runner.run(watched, takeover), *_update_rest(watched, promotion.lost))
 
 
@@ -146,14 +146,16 @@ def _create_first_steps(course: Course, after: Federation) -> list[Step[Context]
     if course.before.promotion is None:
         first = [STEP_WITHOUT_PRUNING] if course.promotion.is_forced else [CHECK, BACKUP]
     if course.needs_preparation:
-        first += steps.create_preparation(course.promotion)
-    return [*first, steps.create_handover(after, is_committed=course.is_committed)]
+        first += promotion_steps.create_preparation(course.promotion)
+    return [*first, promotion_steps.create_handover(after, is_committed=course.is_committed)]
 
 
 def _list_losses(after: Context, course: Course) -> tuple[Change, ...]:
     """Return the losses, unless servers may be restarting after an interrupted run that has listed them."""
     is_newly_forced = course.promotion.old in course.leaving
-    return losses.list_losses(after, course.promotion) if is_newly_forced or not course.before.promotion else ()
+    return (
+        replicated_data.list_losses(after, course.promotion) if is_newly_forced or not course.before.promotion else ()
+    )
 
 
 def _plan_rest(course: Course) -> StepResult:
@@ -173,12 +175,14 @@ def _update_rest(context: Context, lost: Sequence[str]) -> tuple[StepResult, ...
         removal = datacenter_removal.RemovalPlan(tuple(lost), ())
         datacenter_removal.remove_from_federation(context, removal, skip=lost, replace_secrets=_replace_secrets)
         remaining = []
-    return runner.run(context, [*exposing.add_step(context, remaining), steps.FINISH])
+    return runner.run(context, [*exposing.add_step(context, remaining), promotion_steps.FINISH])
 
 
 def _replace_secrets(context: Context) -> None:
     """Replace the gossip key and the tokens. The CAs stay due, so that the recovery from the outage ends sooner."""
-    runner.run(context, catalog.choose_steps(context, (unfinished.GOSSIP_KEY, unfinished.TOKENS)))
+    runner.run(
+        context, rotation_plans.choose_steps(context, (state_directory.GOSSIP_ROTATION, state_directory.TOKEN_ROTATION))
+    )
     rotations.report_due(context, "a promotion keeps the CAs")
 
 

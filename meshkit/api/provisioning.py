@@ -24,10 +24,10 @@ from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.deploy import app_yaml
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import defaults, desired_state
-from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.mesh_yaml.build import DIGITS, MeshFile
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.desired import default_settings, desired_state
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
+from meshkit.mesh.federation.mesh_yaml.mesh_file import DIGITS, MeshFile
+from meshkit.mesh.federation.state_directory import State
 from meshkit.provision import contexts
 from meshkit.provision.clouds import LAB
 from meshkit.provision.inventory import Inventory
@@ -103,7 +103,7 @@ def _has_ended_with_lab(existing: Federation, plans: Sequence[Plan], inventory: 
 def _check(wanted: Federation, existing: Federation | None, plans: Sequence[Plan], inventory: Inventory) -> None:
     """Refuse now what the federation would refuse after the clusters were created."""
     if existing is None:
-        defaults.refuse_outdated_chart(wanted)
+        default_settings.refuse_outdated_chart(wanted)
     if existing:
         primary = existing.primary.name
     elif inventory.content.owns_federation:

@@ -56,7 +56,7 @@ class Access:
     def open_mesh(self, name: str = "") -> MeshLink:
         """Connect to the chosen federation, or else to the one with this name, or else to the only one."""
         from meshkit.api import exposing
-        from meshkit.mesh.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
         from meshkit.services.rollouts.release_exposures import MeshLink
 
         if self._link is None:

@@ -27,9 +27,9 @@ from meshkit.deploy.app_yaml import App
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.release import Release
 from meshkit.deploy.release_charts import ChartArchive
+from meshkit.mesh.federation import gitops_files
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.gitops import files
-from meshkit.mesh.federation.gitops.rendering import ChartSource, RenderedRelease, Repository
+from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedRelease, Repository
 from meshkit.services.rollouts import gitops_objects
 
 FORMS = {"flux": gitops_objects.create_for_flux, "argocd": gitops_objects.create_for_argocd}
@@ -70,7 +70,7 @@ def render(
                 chosen[cluster.name].append((release, RenderedRelease(release.name, source, values)))
         if form in FORMS:
             texts = {
-                f"{name}/{form}.yaml": files.dump_yaml_documents(FORMS[form](each, repository))
+                f"{name}/{form}.yaml": gitops_files.dump_yaml_documents(FORMS[form](each, repository))
                 for name, each in chosen.items()
             }
         else:
@@ -79,7 +79,7 @@ def render(
                 for name, each in chosen.items()
                 for _, one in each
             }
-        return texts, files.write_tree(folder, texts, charts) if folder else ()
+        return texts, gitops_files.write_tree(folder, texts, charts) if folder else ()
 
 
 def _find_clusters(caller: Caller, app: App) -> Candidates:

@@ -24,11 +24,11 @@ from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
-from meshkit.mesh.federation import lock, primary_guards, runner, shared_state
+from meshkit.mesh.federation import federation_lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller, Confirm
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import discover
-from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.removal import datacenter_removal, leftovers, teardown
 from meshkit.report.plan_output import describe_change
 from meshkit.services.exports import export_reader, export_removal
 from meshkit.services.expose import desired_exposures, proxy_index, proxy_installation, proxy_updates
@@ -68,7 +68,7 @@ def destroy(
     deletion_plans.approve(context, deletions, partial(confirm, question), losses=losses)
     with_lease = any(dc.primary for dc in removed) and teardown.has_primary(context, ())
     with (
-        lock.held(context, with_lease=with_lease, during_promotion=True, leaving=skip) as locked,
+        federation_lock.held(context, with_lease=with_lease, during_promotion=True, leaving=skip) as locked,
         leftovers.report_removal(context, removed),
     ):
         teardown.destroy_federation(locked, removed, _remove_proxies)
@@ -107,7 +107,7 @@ def leave(  # noqa: PLR0913 - the options of the command
         note_lost_exposures(context, leaving.names)
         return result
     deletion_plans.approve(context, deletions, partial(_confirm_leaving, context, leaving, cleared, confirm))
-    with lock.held(context, "leave", leaving=skip) as locked, leftovers.report_removal(context, cleared):
+    with federation_lock.held(context, "leave", leaving=skip) as locked, leftovers.report_removal(context, cleared):
         smaller = desired_exposures.with_exposures(locked, list_kept_exposures(context, leaving.names))
         datacenter_removal.remove_from_federation(
             smaller,
@@ -219,7 +219,7 @@ def create_plan(
 
 def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list[Deletion]:
     return [
-        *deleted_data.list_deletions(context, datacenters),
+        *teardown.list_deletions(context, datacenters),
         *export_removal.list_deletions(context, datacenters),
         *observer_installation.list_deletions(context, datacenters),
     ]
@@ -247,7 +247,7 @@ def remove_former_primary(  # noqa: PLR0913 - the options of the command
     """Delete a former primary's data from its cluster unless that is skipped, and stop warning about it."""
     name = former.datacenter
     check_names([name], skip)
-    primary_guards.require_no_promotion(context.federation)
+    federation_lock.require_no_promotion(context.federation)
     cleared = () if skip else _find_former_cluster(context, former, may_be_missing=skip_unreachable)
     if not cleared:
         context.observe(Note("skipping this cluster, which keeps Consul and its data", name))
@@ -261,7 +261,7 @@ def remove_former_primary(  # noqa: PLR0913 - the options of the command
             return result
         what = f"and delete Consul with its volumes and Secrets in {cleared[0].context}" if cleared else "completely"
         deletion_plans.approve(alone, deletions, partial(caller.confirm, f"remove the former primary {name} {what}?"))
-        with lock.held(context, "leave") as locked:
+        with federation_lock.held(context, "leave") as locked:
             locked.acquire_lease()
             teardown.remove_datacenters(alone, cleared, teardown.suggest_skipping, _remove_proxies)
             kept = tuple(each for each in context.federation.former_primaries if each != former)
@@ -279,7 +279,7 @@ def _find_former_cluster(context: Context, former: Place, *, may_be_missing: boo
     """Return the former primary with its kubeconfig context, or nothing if no cluster has its marker."""
     identity = context.state.identity()
     others = [entry.name for entry in read_contexts() if entry.name not in context.federation.contexts.values()]
-    markers, _ = discover.read_markers(clients.open_unasked, others, former.namespace)
+    markers, _ = federation_lookup.read_markers(clients.open_unasked, others, former.namespace)
     for name, marker in markers.items():
         if identity and (marker.federation_id, marker.datacenter) == (identity.id, former.datacenter):
             return (Datacenter(former.datacenter, name, primary=True, namespace=former.namespace),)

@@ -12,13 +12,12 @@ from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.procedures import Step
-from meshkit.mesh.federation import lock, manifests, node_loss, runner
-from meshkit.mesh.federation.backup.create import STEP as BACKUP
+from meshkit.mesh.federation import federation_lock, mesh_manifests, node_loss, runner, state_directory
+from meshkit.mesh.federation.backup_creation import STEP as BACKUP
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.rotation import ca, catalog, certificates, due, mesh_ca, other_tokens, tokens
-from meshkit.mesh.federation.state import unfinished
+from meshkit.mesh.federation.rotation import ca_rotation, mesh_ca, rotation_plans, token_rotation
 from meshkit.report import upgrade_output
 from meshkit.services.expose import proxy_credentials, proxy_namespaces
 from meshkit.services.expose.planning.site_configs import get_identity
@@ -28,10 +27,10 @@ from meshkit.services.observer import observer_installation
 
 def check_names(names: Sequence[str], *, if_due: bool) -> None:
     """Raise UsageError unless these secrets can be rotated."""
-    hint = f"use one of: {', '.join(catalog.ROTATIONS)}"
+    hint = f"use one of: {', '.join(rotation_plans.ROTATIONS)}"
     if not names:
         raise UsageError("expected a secret to rotate", hint=hint)
-    if unknown := [name for name in names if name not in catalog.ROTATIONS]:
+    if unknown := [name for name in names if name not in rotation_plans.ROTATIONS]:
         raise UsageError(f"can't rotate {unknown[0]}: unknown secret", hint=hint)
     if if_due and set(names) != {"certificates"}:
         hint = "rotate only certificates: meshkit rotate certificates --if-due"
@@ -55,17 +54,17 @@ def _create_steps(context: Context, names: Sequence[str], *, is_key_lost: bool =
     if context.federation.all_exposures:
         follow_ups[mesh_ca.RENEW] = [proxy_credentials.CERTIFICATES]
         follow_ups[mesh_ca.DISTRUST] = [proxy_credentials.RENEW, proxy_credentials.REFUSAL]
-    steps = catalog.choose_steps(context, names, is_key_lost=is_key_lost)
+    steps = rotation_plans.choose_steps(context, names, is_key_lost=is_key_lost)
     groups = [[step, *follow_ups.get(step.name, ())] for step in steps]
     if _includes_other_tokens(context, names):
-        last = next(group for group in reversed(groups) if group[0] is tokens.STEPS[-1])
-        last.append(other_tokens.create_step(_list_derived_tokens))
+        last = next(group for group in reversed(groups) if group[0] is token_rotation.STEPS[-1])
+        last.append(token_rotation.create_other_tokens_step(_list_derived_tokens))
     return [step for group in groups for step in group]
 
 
 def _includes_other_tokens(context: Context, names: Collection[str]) -> bool:
     secrets = context.state.secrets()
-    return tokens.TASK in names and secrets is not None and other_tokens.TASK in secrets.due
+    return token_rotation.TASK in names and secrets is not None and token_rotation.OTHER_TOKENS in secrets.due
 
 
 def _list_derived_tokens(context: Context) -> list[str]:
@@ -77,39 +76,39 @@ def _list_derived_tokens(context: Context) -> list[str]:
 
 def plan_other_tokens(context: Context) -> tuple[Change, ...]:
     """Return how a rotation of tokens changes the tokens of others, after an attacker may have administered Consul."""
-    return other_tokens.list_changes(context, _list_derived_tokens)
+    return token_rotation.list_other_changes(context, _list_derived_tokens)
 
 
-def plan_due(context: Context, names: Sequence[str] = unfinished.ORDER) -> tuple[Change, ...]:
+def plan_due(context: Context, names: Sequence[str] = state_directory.ROTATION_ORDER) -> tuple[Change, ...]:
     """Return what ``replace_due`` will do if these rotations are due, and warn about those that it must leave out."""
-    obstacles = due.find_obstacles(context, names)
+    obstacles = rotation_plans.find_obstacles(context, names)
     effects = {
-        unfinished.CA: _describe_new_key(context),
-        unfinished.TOKENS: "servers, mesh gateways and probes restart one by one, which ends open connections",
-        unfinished.MESH_CA: mesh_ca.SIDECAR_WINDOW,
+        state_directory.CA_ROTATION: _describe_new_key(context),
+        state_directory.TOKEN_ROTATION: "servers, mesh gateways and probes restart one by one, which ends open connections",
+        state_directory.MESH_CA_ROTATION: mesh_ca.SIDECAR_WINDOW,
     }
     for name, reason in obstacles.items():
-        context.observe(Note(f"warning: this command can't replace {due.TITLES[name]}, because {reason}"))
+        context.observe(Note(f"warning: this command can't replace {rotation_plans.TITLES[name]}, because {reason}"))
     return tuple(
-        Change("keep", due.TITLES[name], why=f"{obstacles[name]}; run meshkit rotate afterwards")
+        Change("keep", rotation_plans.TITLES[name], why=f"{obstacles[name]}; run meshkit rotate afterwards")
         if name in obstacles
-        else Change("replace", due.TITLES[name], why=effects.get(name, ""))
+        else Change("replace", rotation_plans.TITLES[name], why=effects.get(name, ""))
         for name in names
     )
 
 
 def _describe_new_key(context: Context) -> str:
-    if ca.find_shared_passphrase(context):
+    if ca_rotation.find_shared_passphrase(context):
         return "the new CA key replaces the shared one"
     primary = context.federation.primary
-    is_shared = context.kube[primary.name].get(Ref("Secret", manifests.CA_KEY_SECRET, primary.namespace))
+    is_shared = context.kube[primary.name].get(Ref("Secret", mesh_manifests.CA_KEY_SECRET, primary.namespace))
     return f"only this machine gets the new CA key{', and the shared key is deleted' if is_shared else ''}"
 
 
-def replace_due(context: Context, only: Collection[str] = unfinished.ORDER) -> tuple[StepResult, ...]:
+def replace_due(context: Context, only: Collection[str] = state_directory.ROTATION_ORDER) -> tuple[StepResult, ...]:
     """Run the due rotations in a locked federation. Report those that need the user, which stay due."""
-    names = [name for name in unfinished.find_due(context.state) if name in only]
-    obstacles = due.find_obstacles(context, names)
+    names = [name for name in state_directory.find_due(context.state) if name in only]
+    obstacles = rotation_plans.find_obstacles(context, names)
     results = runner.run(context, _create_steps(context, [name for name in names if name not in obstacles]))
     report_due(context, "; ".join(obstacles.values()))
     return results
@@ -118,9 +117,9 @@ def replace_due(context: Context, only: Collection[str] = unfinished.ORDER) -> t
 def replace_restored_root(context: Context) -> tuple[StepResult, ...]:
     """Replace the mesh CA if a restore has made that due. Keep all stored backups, which the user may still need."""
     names = [mesh_ca.TASK]
-    if not due.is_in_use(context, mesh_ca.TASK):
+    if not rotation_plans.is_in_use(context, mesh_ca.TASK):
         return ()
-    obstacles = due.find_obstacles(context, names)
+    obstacles = rotation_plans.find_obstacles(context, names)
     steps = [] if obstacles else [step for step in _create_steps(context, names) if step.name != BACKUP.name]
     results = runner.run(context, steps)
     report_due(context, "; ".join(obstacles.values()))
@@ -129,7 +128,7 @@ def replace_restored_root(context: Context) -> tuple[StepResult, ...]:
 
 def report_due(context: Context, reason: str) -> None:
     """Warn if rotations are due, with the command that runs them."""
-    if names := unfinished.find_due(context.state):
+    if names := state_directory.find_due(context.state):
         why = f", because {reason}" if reason else ""
         command = _format_command(context, names)
         context.observe(Note(f"warning: old secrets are still valid{why}. To replace them, run: {command}"))
@@ -137,7 +136,7 @@ def report_due(context: Context, reason: str) -> None:
 
 def require_revoked(context: Context, result: Result) -> None:
     """Raise IncompleteError if the secrets of the datacenters that have left are still valid."""
-    if names := unfinished.find_due(context.state):
+    if names := state_directory.find_due(context.state):
         hint = f"finish the removal: {_format_command(context, names)}"
         error = MeshkitError("copies of the old secrets still give access", hint=hint)
         raise IncompleteError(f"removed {', '.join(result.datacenters)} from the federation", (error,), result)
@@ -151,19 +150,19 @@ def rotate(  # noqa: PLR0913 - the options of the command
     caller: Caller, context: Context, names: Sequence[str], *, if_due: bool, ca_key_lost: bool, dry_run: bool
 ) -> Result:
     """Run or plan rotations. Raise IncompleteError if the federation is unhealthy afterwards."""
-    steps = certificates.DUE_STEPS if if_due else _create_steps(context, names, is_key_lost=ca_key_lost)
+    steps = ca_rotation.DUE_STEPS if if_due else _create_steps(context, names, is_key_lost=ca_key_lost)
     if dry_run:
         return Result(context.federation, runner.run_dry(context, steps))
     if _includes_other_tokens(context, names):
         caller.say("\n".join(upgrade_output.describe_rotations(plan_other_tokens(context))))
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")
     # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
-    with lock.held(
+    with federation_lock.held(
         context, f"rotate {' '.join(names)}".rstrip(), with_lease=not if_due or teardown.has_primary(context, ())
     ) as locked:
-        with catalog.report_unfinished(locked, names), node_loss.watch(locked) as watched:
+        with rotation_plans.report_unfinished(locked, names), node_loss.watch(locked) as watched:
             result = Result(context.federation, runner.run(watched, steps))
-        problem = catalog.find_problem(locked, names)
+        problem = rotation_plans.find_problem(locked, names)
     if problem:
         raise IncompleteError("the rotation has ended, but the federation is unhealthy", (problem,), result)
     proxy_namespaces.raise_skipped(context)

@@ -51,7 +51,7 @@ class AnyClusters(ExistingFederation):
         ``named`` are the clusters in the command's arguments. They count as contexts if there is no federation.
         """
         from meshkit.api.plain_clusters import ClusterChoice
-        from meshkit.mesh.federation.desired import lookup
+        from meshkit.mesh.federation.desired import federation_lookup
 
         if self.tags or self.no_mesh:
             if self.name:
@@ -63,8 +63,10 @@ class AnyClusters(ExistingFederation):
             choice = ClusterChoice(self.contexts, (), self.namespace)
             return None if choice.is_federation(partial=partial) else choice
         if named:
-            return None if lookup.find("") else ClusterChoice(named, (), self.namespace)
-        if lookup.find_everywhere("", note="without a federation, select any clusters with --context or --tag"):
+            return None if federation_lookup.find("") else ClusterChoice(named, (), self.namespace)
+        if federation_lookup.find_everywhere(
+            "", note="without a federation, select any clusters with --context or --tag"
+        ):
             return None
         hint = "select any clusters with --context or --tag. To list your clusters, run: meshkit discover"
         raise UsageError("found no federation, and no clusters are selected", hint=hint)

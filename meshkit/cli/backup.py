@@ -17,8 +17,7 @@ from meshkit.cli.terminal import ask_backup_passphrase, ask_passphrase
 from meshkit.report.formatting import NOTHING, format_time
 
 if TYPE_CHECKING:
-    from meshkit.mesh.federation.backup.archive import Backup
-    from meshkit.mesh.federation.backup.verification import Verification
+    from meshkit.mesh.federation.backup_archive import Backup, Verification
 
 KEY_STATES = {
     "verified": "included",
@@ -81,8 +80,7 @@ def inspect(
     ca_passphrase_file: BackupPassphraseFile = None,
 ) -> None:
     """Verify a backup, and show what it contains without secrets. The exit code is 1 if a part is damaged."""
-    from meshkit.mesh.federation.backup.secret_files import read_backup
-    from meshkit.mesh.federation.backup.verification import verify
+    from meshkit.mesh.federation.backup_archive import read_backup, verify
 
     passphrases = [read_passphrase(ca_passphrase_file, os.environ)]
 

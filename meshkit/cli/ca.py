@@ -45,7 +45,7 @@ def export_ca(
 
     If the key on this machine is already encrypted, enter its passphrase.
     """
-    from meshkit.mesh.federation.backup.secret_files import create_file
+    from meshkit.mesh.federation.backup_archive import create_file
 
     _, state = federation.find()
     state.require_ca_key()
@@ -63,8 +63,8 @@ def import_ca(
 ) -> None:
     """Save the CA key on this machine. An encrypted key stays encrypted, so signing needs its passphrase."""
     from meshkit.api import backups
-    from meshkit.mesh.federation.backup.secret_files import is_backup, read_backup, read_file
-    from meshkit.mesh.federation.state.state_files import ENCRYPTED
+    from meshkit.mesh.federation.backup_archive import is_backup, read_backup, read_file
+    from meshkit.mesh.federation.state_files import ENCRYPTED
 
     ask = cache(partial(ask_passphrase, ca_passphrase_file))
     if from_backup := is_backup(file):

@@ -13,7 +13,7 @@ from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation, Output
 
 if TYPE_CHECKING:
-    from meshkit.mesh.federation.certificates import Certificate
+    from meshkit.mesh.federation.certificate_list import Certificate
 
 MAX_DAYS = 36_500
 DAY_S = 86_400.0
@@ -56,7 +56,7 @@ def certificates(
       meshkit certificates --expiring-within 30d || meshkit federate
     """
     from meshkit.base.config.units import parse_duration_option
-    from meshkit.mesh.federation.certificates import list_certificates
+    from meshkit.mesh.federation.certificate_list import list_certificates
 
     limit_s = (
         parse_duration_option("--expiring-within", expiring_within, least_s=0, most_s=MAX_DAYS * DAY_S)

@@ -31,7 +31,7 @@ def tags(incomplete: str) -> list[str]:
 
 def datacenters(incomplete: str) -> list[str]:
     """Complete datacenters of the federations on this machine."""
-    from meshkit.mesh.federation.state import state_directory
+    from meshkit.mesh.federation import state_directory
 
     try:
         identities = [state_directory.State(name).identity() for name in state_directory.known()]

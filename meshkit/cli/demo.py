@@ -137,7 +137,7 @@ def _describe_shell() -> Iterator[str]:
 def _next_steps(names: Sequence[str]) -> Iterator[str]:
     """Yield commands that the user can paste. The first commands set environment variables for the other commands."""
     from meshkit.api.demo.demo_installation import FEDERATION
-    from meshkit.mesh.federation.state import state_directory
+    from meshkit.mesh.federation import state_directory
 
     a, b = names
     option = f" --federation {FEDERATION}" if len(state_directory.known()) > 1 else ""

@@ -47,11 +47,11 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
 
     Example: meshkit dns status --output json
     """
-    from meshkit.mesh.federation.dns import configuration, forwarding
+    from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
 
     with federation.read() as opened:
         found = opened.each(
-            lambda dc: (configuration.read(opened.kube[dc.name], dc), forwarding.find_failure(opened, dc))
+            lambda dc: (dns_configuration.read(opened.kube[dc.name], dc), dns_forwarding.find_failure(opened, dc))
         )
     denials.require_none((f"the DNS answers in {name}", why) for name, (_, why) in found.items())
     if output == "json":

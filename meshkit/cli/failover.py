@@ -54,10 +54,9 @@ def configure(
       meshkit failover backend --to nearest
       meshkit failover backend --to eks,gke --dry-run
     """
-    from meshkit.mesh.federation import service_failover
-    from meshkit.mesh.federation.config_entries import service_intentions
+    from meshkit.mesh.federation import service_failover, user_intentions
 
-    if service_intentions.validate_service_name(service) == "*":
+    if user_intentions.validate_service_name(service) == "*":
         raise UsageError("failover needs the name of a service", hint="name one: meshkit failover backend --to nearest")
     names = tuple(dict.fromkeys(name for name in to.split(",") if name)) if to != NEAREST else ()
     if not names and to != NEAREST:

@@ -40,13 +40,13 @@ def init(
       meshkit federate -f mesh.yaml
     """
     from meshkit.clusters.context_names import find_context
-    from meshkit.mesh.federation.desired import lookup
-    from meshkit.mesh.federation.mesh_yaml.template import dump, template
+    from meshkit.mesh.federation.desired import federation_lookup
+    from meshkit.mesh.federation.mesh_yaml.mesh_template import dump, template
 
     note = "to print a template instead, name its clusters: meshkit init aks eks"
     if clusters:
         typer.echo(template(clusters, find_context), nl=False)
-    elif federation.name or federation.contexts or lookup.find_everywhere("", note=note):
+    elif federation.name or federation.contexts or federation_lookup.find_everywhere("", note=note):
         with terminal.attend() as caller:
             found, state = federation.choice.find_for_reading(caller)
         state.require_complete()  # the file needs all Helm values

@@ -16,8 +16,8 @@ from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import FederationSettings, Output
 
 if TYPE_CHECKING:
-    from meshkit.mesh.federation.gitops.files import FileFormat
-    from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter, Repository
+    from meshkit.mesh.federation.gitops_files import FileFormat
+    from meshkit.mesh.federation.gitops_rendering import RenderedDatacenter, Repository
 
 app = App()
 Form = Literal["values", "manifests", "argocd", "flux", "terraform", "infrastructure"]
@@ -109,7 +109,7 @@ def render(
         _render_infrastructure(settings.file, options.output_dir, output, others)
         return
     from meshkit.api import release_files
-    from meshkit.mesh.federation.gitops.rendering import Repository
+    from meshkit.mesh.federation.gitops_rendering import Repository
 
     source = Repository(repository.url, repository.path, repository.branch)
     if release_files.is_app_file(settings.file):
@@ -142,22 +142,22 @@ def _render_federation(
     form: FileFormat | None,
 ) -> None:
     from meshkit.api import federations
+    from meshkit.mesh.federation import gitops_files
     from meshkit.mesh.federation.desired import desired_state
-    from meshkit.mesh.federation.gitops import files
 
     if form in ("argocd", "flux") and not source.url:
         raise UsageError(f"--format {form} needs the URL of the git repository", hint="add --repo-url URL")
     if options.secrets:
-        files.check_secrets_folder(options.secrets, options.output_dir)
+        gitops_files.check_secrets_folder(options.secrets, options.output_dir)
     with terminal.attend(passphrase_file=settings.ca_passphrase_file) as caller:
         found = desired_state.read(caller, clusters, settings.file, settings.federation, settings.given)
         addresses = _addresses(options.gateway_address or ())
         rendered = federations.render(caller, found, addresses, make=bool(options.secrets or options.output_dir))
-    written = list(files.write_secrets(options.secrets, rendered)) if options.secrets else []
+    written = list(gitops_files.write_secrets(options.secrets, rendered)) if options.secrets else []
     if options.output_dir:
-        tree = files.render_tree(rendered, form, source)
-        written += files.write_tree(options.output_dir, tree, files.find_local_charts(rendered))
-    _show(files.render_files(rendered, form, source), written, rendered, output)
+        tree = gitops_files.render_tree(rendered, form, source)
+        written += gitops_files.write_tree(options.output_dir, tree, gitops_files.find_local_charts(rendered))
+    _show(gitops_files.render_files(rendered, form, source), written, rendered, output)
 
 
 def _render_infrastructure(file: str, folder: Path | None, output: str, others: Sequence[object]) -> None:

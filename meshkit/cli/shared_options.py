@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from meshkit.api.mesh import Mesh
     from meshkit.base.model.federation import Federation
     from meshkit.mesh.federation.context import Context
-    from meshkit.mesh.federation.desired.lookup import FederationChoice
-    from meshkit.mesh.federation.state.state_directory import State
+    from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
+    from meshkit.mesh.federation.state_directory import State
 
 
 Output = Annotated[Literal["table", "json"], typer.Option("--output", "-o", help="Output format.")]
@@ -119,7 +119,7 @@ class ExistingFederation:
     @property
     def choice(self) -> FederationChoice:
         """Return the options for the search for the federation."""
-        from meshkit.mesh.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
         return FederationChoice(self.name, self.contexts, self.namespace)
 

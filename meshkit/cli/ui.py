@@ -80,7 +80,7 @@ def _create_pages(
     clusters: AnyClusters, stack: ExitStack, *, allow_changes: bool
 ) -> tuple[ClusterPages, ClusterWatcher]:
     """Return the pages of a federation or of plain clusters, and their watcher. ``stack`` closes the connections."""
-    from meshkit.mesh.federation import connections
+    from meshkit.mesh.federation import consul_connections
     from meshkit.ui import live_pages
     from meshkit.ui.background_jobs import Actions
     from meshkit.ui.live_pages import LivePages
@@ -94,7 +94,7 @@ def _create_pages(
             return live_pages.create_plain_pages(choice.connect_to_agents(caller), choice.options)
     with terminal.attend() as caller:
         found, state = clusters.choice.find_for_reading(caller, partial=True)
-    context = stack.enter_context(connections.connect_permanently(found, state, TIMEOUT_S))
+    context = stack.enter_context(consul_connections.connect_permanently(found, state, TIMEOUT_S))
     world = World(found)
     watcher = Watcher(world, context)
     return LivePages(world, watcher, Actions(context), allow_changes=allow_changes), watcher

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation import user_intentions
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.probes.control import agent_runs
@@ -109,4 +109,4 @@ class Actions:
 
     def write_intention(self, wanted: Intention) -> None:
         """Write an intention and wait until all datacenters have it."""
-        service_intentions.write(self._context, wanted)
+        user_intentions.write(self._context, wanted)

@@ -23,9 +23,8 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.mesh.federation import state_refresh
+from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import readable_state
 from meshkit.probes.control import agent_reader, scheduled_results
 from meshkit.probes.node_control import collector_reader, node_selection
 from meshkit.probes.nodes import node_report
@@ -72,7 +71,7 @@ class TrafficReader:
         """Return the current traffic. Errors are part of the result."""
         if self._reads % STEPS == 0:
             with suppress(MeshkitError):  # keep the last known exposures
-                if identity := readable_state.read_identity(self._context.kube[self._dc.name], self._dc.namespace):
+                if identity := shared_state.read_identity(self._context.kube[self._dc.name], self._dc.namespace):
                     self._exposures = self._read_services(identity.federation)
             self._hidden = self._find_hidden()
         places = find_places(self._exposures, self._dc.name)
@@ -123,8 +122,8 @@ def read_exposures(context: Context) -> ExposureSummary:
     if known := context.state.identity():
         try:
             shown = replace(known, federation=context.federation)
-            state_refresh.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
-            readable_state.complete(context.state, shown, lambda dc: context.kube[dc.name])
+            shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
+            shared_state.use_public_copy(context.state, shown, lambda dc: context.kube[dc.name])
         except MeshkitError as error:  # keep the last known state, unless it would stay outdated
             denials.raise_first([error])
     return examine_exposures(add_new_exposures(context))

@@ -29,7 +29,7 @@ from meshkit.diagnosis.health.health_observation import Unreadable
 from meshkit.diagnosis.health.path_results import WORKING, AgentResults, Path, State
 from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
 from meshkit.mesh.checks.cluster_checks import REACHABLE
-from meshkit.mesh.federation import observe
+from meshkit.mesh.federation import mesh_observation
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Outage, Records
@@ -255,7 +255,7 @@ def _get_platform(cluster: Cluster) -> str:
 def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -> FederationState:
     """Return the state with its problems. Clusters without any data yet are missing in it."""
     states = tuple(_get_state(each) for each in clusters.values() if each.state.at or each.state.error)
-    links = () if world.selection else tuple(observe.find_links(states))
+    links = () if world.selection else tuple(mesh_observation.find_links(states))
     state = FederationState(world.federation.name, datetime.fromtimestamp(now, UTC), states, links)
     workloads = {
         name: health_reader.Workloads(
@@ -279,7 +279,7 @@ def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -
 def _get_state(cluster: Cluster) -> DatacenterState:
     """Return the last state of a cluster, or the error of the last attempt to read it."""
     if cluster.state.error or cluster.state.value is None:
-        return observe.create_unreadable_state(cluster.datacenter, cluster.state.error)
+        return mesh_observation.create_unreadable_state(cluster.datacenter, cluster.state.error)
     return replace(cluster.state.value, drift=cluster.drift.value or (), drift_error=cluster.drift.error)
 
 

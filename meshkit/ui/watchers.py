@@ -25,8 +25,7 @@ from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import observe
-from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation import mesh_observation, user_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.drift import list_differences
 from meshkit.probes.control import agent_config_maps, agent_reader, regions
@@ -288,7 +287,9 @@ class Watcher(ClusterWatcher):
 
     def __init__(self, world: World, context: Context, intervals: Intervals | None = None) -> None:
         super().__init__(world, context, intervals)
-        self._neighbors = {dc.name: (dc, neighbor) for dc, neighbor in observe.find_neighbors(context.clusters)}
+        self._neighbors = {
+            dc.name: (dc, neighbor) for dc, neighbor in mesh_observation.find_neighbors(context.clusters)
+        }
 
     def start(self) -> None:
         """Start all threads, and one for the exposures."""
@@ -303,7 +304,7 @@ class Watcher(ClusterWatcher):
 
     def read_intentions(self) -> tuple[Intention, ...]:
         """Return all intentions in the order in which Consul evaluates them."""
-        return service_intentions.list_intentions(self._context)
+        return user_intentions.list_intentions(self._context)
 
     def read_requests(self, service: str, since_s: float) -> RequestReport:
         """Return a Service's failed, abandoned and slow requests."""

@@ -14,10 +14,12 @@ from pathlib import Path
 from typing import Literal
 
 from meshkit.base.files.inputs import GIB, MIB
-from meshkit.mesh.federation.backup import encryption
+from meshkit.mesh.federation import backup_archive
 
 LARGE = 700 * MIB
-BACKUP_OVERHEAD = len(encryption.MAGIC) + encryption.SALT_BYTES + encryption.NONCE_BYTES + encryption.TAG_BYTES
+BACKUP_OVERHEAD = (
+    len(backup_archive.MAGIC) + backup_archive.SALT_BYTES + backup_archive.NONCE_BYTES + backup_archive.TAG_BYTES
+)
 
 
 @dataclass(frozen=True)
@@ -72,7 +74,7 @@ _mesh_yaml = partial(Case, file="mesh.yaml", arguments="federate -f mesh.yaml")
 _chart = partial(Case, file="consul.tgz", arguments="federate aks eks --chart consul.tgz")
 _kubeconfig = partial(Case, file="kubeconfig", arguments="discover")
 _backup = partial(Case, file="backup", arguments="backup inspect backup")
-_enlarge_backup = partial(_enlarge, header=encryption.MAGIC)
+_enlarge_backup = partial(_enlarge, header=backup_archive.MAGIC)
 
 CASES = (
     _mesh_yaml("mesh.yaml of 700 MiB", write=_enlarge, refusal="larger than 1 MiB"),

@@ -26,13 +26,13 @@ from meshkit.mesh.consul import envoy_admin, pod_placement
 from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
 from meshkit.mesh.consul.consul_names import CA, HTTPS_PORT, SERVER_API
 from meshkit.mesh.consul.server_rules import LIGHT_GRPC_PORT, SERVER_LABELS
-from meshkit.mesh.federation import compare_and_set, service_failover
-from meshkit.mesh.federation.components import Workload
-from meshkit.mesh.federation.config_entries import service_intentions, stores
+from meshkit.mesh.federation import entry_store, service_failover, user_intentions
+from meshkit.mesh.federation.charts import chart_choice
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.datacenter_values import choose_probe_images
-from meshkit.mesh.federation.install.workloads import wait_until_ready
-from meshkit.mesh.federation.manifests import CA_COPIES
+from meshkit.mesh.federation.install.mesh_workloads import wait_until_ready
+from meshkit.mesh.federation.mesh_components import Workload
+from meshkit.mesh.federation.mesh_manifests import CA_COPIES
 
 TASK = "services"
 NAMESPACE = "bench-sidecars"
@@ -68,18 +68,18 @@ def install(context: Context, parts: Sequence[Part], namespace: str = NAMESPACE)
     context.each(partial(_install_datacenter, context, namespace, parts, token), datacenters.values())
     for part in parts:
         for service, _, _ in part.upstreams:
-            service_intentions.write(context, Intention(part.service, service, "allow"))
+            user_intentions.write(context, Intention(part.service, service, "allow"))
 
 
 def remove(context: Context, namespace: str = NAMESPACE) -> None:
     """Remove the services, their token and their config entries."""
     found = context.each(partial(_list_releases, context, namespace))
     services = sorted({name for names in found.values() for name in names})
-    entries = stores.create_store(context)
+    entries = chart_choice.create_entry_store(context)
     for service in services:
         service_failover.remove(context, service)
     for kind in (RESOLVER, INTENTIONS, SERVICE_DEFAULTS):
-        compare_and_set.rewrite(entries, lambda _, __: None, services, kind=kind)
+        entry_store.rewrite(entries, lambda _, __: None, services, kind=kind)
     # An interrupted run finds the config entries by the releases, so the releases are removed last.
     context.each(lambda dc: _remove_releases(context, namespace, dc, found[dc.name]))
     if not context.federation.official:
@@ -181,7 +181,7 @@ def _use_http(context: Context, service: str) -> None:
         is_http = entry is not None and entry.get("Protocol") == "http"
         return entry if entry and is_http else create_entry(SERVICE_DEFAULTS, service) | {"Protocol": "http"}
 
-    compare_and_set.rewrite(stores.create_store(context), change, [service], kind=SERVICE_DEFAULTS)
+    entry_store.rewrite(chart_choice.create_entry_store(context), change, [service], kind=SERVICE_DEFAULTS)
 
 
 def _ensure_token(context: Context, namespace: str, services: Collection[str]) -> str:

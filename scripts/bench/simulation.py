@@ -37,12 +37,12 @@ from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.consul.consul_names import GATEWAY, KEEPER, SERVERS, probe_service
-from meshkit.mesh.federation import future_certificates, manifests
+from meshkit.mesh.federation import mesh_manifests, server_certificates
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import trust_step
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.evaluation.probe_summary import Summary
@@ -102,7 +102,7 @@ def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
         timeout_s=1.0,
         resolve=lambda name: (name,),
     )
-    trust.create_credentials(context)
+    trust_step.create_credentials(context)
     addresses = {name: f"198.51.100.{number % 250 + 1}" for number, name in enumerate(names)}
     clusters = {dc.name: _create_cluster(context, dc, kube[dc.name], addresses) for dc in federation.datacenters}
     certificate, key = state.server_certificate(names[0]) or ("", None)
@@ -133,7 +133,7 @@ def write_kubeconfig(path: Path, names: list[str], port: int) -> None:
 
 def _create_cluster(context: Context, dc: Datacenter, kube: _Empty, addresses: dict[str, str]) -> dict[str, Manifest]:
     """Return the objects of a cluster by path, as after ``meshkit federate``."""
-    service = manifests.create_gateway_service(dc, None)
+    service = mesh_manifests.create_gateway_service(dc, None)
     service["status"] = {"loadBalancer": {"ingress": [{"ip": addresses[dc.name]}]}}
     workloads = [
         {"kind": "Deployment", "metadata": {"name": GATEWAY}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
@@ -141,11 +141,11 @@ def _create_cluster(context: Context, dc: Datacenter, kube: _Empty, addresses: d
         _create_pod(f"{SERVERS}-0", {"app": "consul", "component": "server"}, mesh_images.CONSUL),
         _create_pod(f"{PROBE_RELEASE}-0", {"app": "mesh-probe", "release": "mesh-probe"}, "python:3.13-slim"),
     ]
-    specs = releases.create_consul_spec(context, dc, addresses), releases.create_probe_spec(context, dc)
+    specs = mesh_releases.create_consul_spec(context, dc, addresses), mesh_releases.create_probe_spec(context, dc)
     helm = [_create_release(spec.name, spec.mark) for spec in specs]
-    future_certificates.replace(context, dc, context.clock.now())
+    server_certificates.replace_future(context, dc, context.clock.now())
     found = {}
-    for manifest in (*trust.create_manifests(context, dc), *kube.applied, service, *workloads, *helm):
+    for manifest in (*trust_step.create_manifests(context, dc), *kube.applied, service, *workloads, *helm):
         metadata = manifest["metadata"]
         metadata.setdefault("resourceVersion", "1")
         if manifest["kind"] != "Namespace":

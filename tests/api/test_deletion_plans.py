@@ -19,14 +19,14 @@ from meshkit.base.events import Message, Note, ignore
 from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import connections, runner
-from meshkit.mesh.federation.backup.create import create_backup
+from meshkit.mesh.federation import consul_connections, runner
+from meshkit.mesh.federation.backup_creation import create_backup
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired.desired_state import DesiredState
-from meshkit.mesh.federation.install import charts, releases
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.mesh.federation.rotation import catalog
-from meshkit.mesh.federation.state.secrets import GOSSIP
+from meshkit.mesh.federation.rotation import rotation_plans
+from meshkit.mesh.federation.state_files import GOSSIP
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.report import status_output
 
@@ -79,7 +79,7 @@ def test_destroy_keeps_users_objects_that_look_like_meshkits(mesh: FakeFederatio
     labels = {"app": "consul", "component": "server", "release": "other"}
     copy = put(cluster, Ref("Secret", "meshkit-server-cert-copy", "consul"), labels=MANAGED)
     claim = put(cluster, replace(CLAIM, name="data-of-other"), labels=labels)
-    helm.install("mesh-probe-schedule", "consul", charts.get_digits_chart(), {}, "Install complete")
+    helm.install("mesh-probe-schedule", "consul", mesh_releases.get_digits_chart(), {}, "Install complete")
     removals.destroy(mesh.context(), (), lambda _: None)
     assert cluster.find(copy)
     assert cluster.find(claim)
@@ -114,11 +114,11 @@ def test_destroy_keeps_namespace_with_object_of_extension_api_server(mesh: FakeF
 
 def test_federate_keeps_release_of_other_chart(mesh: FakeFederation) -> None:
     helm = mesh.wan.helms["eks"]
-    helm.install("mesh-probe", "consul", charts.get_digits_chart(), {}, "Install complete")
+    helm.install("mesh-probe", "consul", mesh_releases.get_digits_chart(), {}, "Install complete")
     context = mesh.context()
     dc = context.get_cluster("eks")
     with pytest.raises(MeshkitError, match="mesh-probe in namespace consul already exists with another chart, digits"):
-        releases.install(context, "test", dc, releases.create_probe_spec(context, dc))
+        mesh_releases.install(context, "test", dc, mesh_releases.create_probe_spec(context, dc))
     assert helm.chart("mesh-probe", "consul").name == "digits"
 
 
@@ -133,7 +133,7 @@ def test_federate_names_crd_that_chart_drops(official: FakeFederation, monkeypat
     with pytest.raises(MeshkitError, match=f"refusing to delete {crd}, servicedefaults/cart in namespace default"):
         runner.run(official.context())
 
-    monkeypatch.setattr(connections, "connect", lambda *_, **__: nullcontext(official.context()))
+    monkeypatch.setattr(consul_connections, "connect", lambda *_, **__: nullcontext(official.context()))
     found = DesiredState(official.federation, official.state, frozenset(official.clusters))
     options: dict[str, Any] = {"canary": "", "parallel": 1, "shared": None, "is_ambiguous": False}
     planned = federations.federate(replace(CALLER, confirm=refuse), found, dry_run=True, **options)
@@ -195,7 +195,7 @@ def test_status_reports_unfinished_rotations(mesh: FakeFederation) -> None:
     assert health_reports.read_status(mesh.context()).unfinished_rotations == ()
     state = mesh.state
     state.save_secrets(state.secrets().prepare([GOSSIP, "probe"]))
-    steps = catalog.get_steps(mesh.federation, ["ca"])
+    steps = rotation_plans.get_steps(mesh.federation, ["ca"])
     runner.run(mesh.context(), [step for step in steps if step.name == "trust"])
 
     seen = health_reports.read_status(mesh.context())

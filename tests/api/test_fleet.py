@@ -11,7 +11,7 @@ import meshkit
 from fakes.backends import replace_backends
 from meshkit.clusters.backends.helm_command import run_coroutine
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.mesh.federation import lock
+from meshkit.mesh.federation import federation_lock
 
 
 @pytest.fixture(autouse=True)
@@ -90,7 +90,7 @@ def test_restore_brings_back_intention(mesh, tmp_path):
     ],
 )
 def test_changes_need_confirmation_and_lease(world, tmp_path, change):
-    with lock.held(world.context()) as other:
+    with federation_lock.held(world.context()) as other:
         other.acquire_lease()
         before = world.clusters["eks"].everything()
         with pytest.raises(meshkit.MeshkitError, match="canceled"):

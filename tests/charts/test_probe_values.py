@@ -8,7 +8,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.mesh.federation.datacenter_values import probe_values
-from meshkit.mesh.federation.preflight.chart_values import create_chart_error
+from meshkit.mesh.federation.preflight.chart_checks import create_chart_error
 
 
 @pytest.mark.parametrize(

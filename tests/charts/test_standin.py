@@ -20,9 +20,9 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import merge_values
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.deploy import helm_releases
-from meshkit.mesh.federation.charts.official import keys
+from meshkit.mesh.federation.charts.official import value_checks
 from meshkit.mesh.federation.datacenter_values import consul_values
-from meshkit.mesh.federation.preflight import chart_values
+from meshkit.mesh.federation.preflight import chart_checks
 
 FEDERATION = officially(described())
 EKS = FEDERATION.secondaries[0]
@@ -41,7 +41,7 @@ def values(**theirs: Any) -> dict[str, Any]:
 
 def test_replacement_has_keys_of_official_chart() -> None:
     given = yaml.safe_load((OFFICIAL / "values.yaml").read_text())
-    assert not list(keys.find_unknown_keys(given, "1.9.11"))
+    assert not list(value_checks.find_unknown_keys(given, "1.9.11"))
 
 
 def test_chart_accepts_values_from_meshkit(helm: HelmClient) -> None:
@@ -52,7 +52,7 @@ def test_failed_rule_names_key(helm: HelmClient) -> None:
     theirs = {"global": {"tls": {"enabled": False}}}
     with pytest.raises(MeshkitError) as raised:
         helm.template("consul", "consul", OFFICIAL, values(**theirs))
-    told = chart_values.create_chart_error(replace(EKS, values=theirs), raised.value)
+    told = chart_checks.create_chart_error(replace(EKS, values=theirs), raised.value)
     assert told.message == (
         "eks: the chart rejects its values: If global.federation.enabled is true, global.tls.enabled must be true "
         "because federation is only supported with TLS enabled"

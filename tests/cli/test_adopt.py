@@ -15,9 +15,9 @@ from fakes.federation import FakeFederation, described, official_chart
 from fakes.installations import CHART, Made, create_intermediate, install, values
 from fakes.wan import MANAGEMENT
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import future_certificates, runner, shared_state
-from meshkit.mesh.federation.state.secrets import FederationSecrets
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import runner, server_certificates, shared_state
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import FederationSecrets
 from meshkit.mesh.pki.authority import find_series_end
 from meshkit.mesh.pki.secret_types import GossipKey, Token
 
@@ -116,7 +116,7 @@ def test_adopted_servers_get_keeper_and_future_certificates_of_their_ca(meshkit,
     for dc in installed.federation.datacenters:
         cluster = installed.clusters[dc.name]
         assert cluster.get(Ref("Deployment", "mesh-keeper", "consul"))
-        series = future_certificates.read(cluster, dc)
+        series = server_certificates.read_future(cluster, dc)
         assert find_series_end(series.dump(), theirs.authority.certificate_pem, now).year == now.year + 5
         assert json.loads(installed.wan.values(dc.name)["server"]["extraConfig"])["auto_reload_config"]
 

@@ -14,7 +14,7 @@ import typer
 from meshkit import __version__
 from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.cli import app, console
-from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation import state_directory
 
 Meshkit = Callable[..., Any]
 HEAVY = ("kubernetes", "pydantic", "rich", "pyhelm3", "consul", "cryptography", "yaml")

@@ -17,11 +17,10 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.backup import archive
-from meshkit.mesh.federation.backup.create import KEPT, STEP
-from meshkit.mesh.federation.rotation import gossip_key
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation.backup_creation import KEPT, STEP
+from meshkit.mesh.federation.rotation import gossip_rotation
+from meshkit.mesh.federation.state_directory import State
 
 Meshkit = Callable[..., Any]
 
@@ -29,7 +28,7 @@ Meshkit = Callable[..., Any]
 @pytest.fixture
 def mesh(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
     """Return a healthy federation. The encryption of its backups takes only a millisecond."""
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     runner.run(world.context())
     return world
 
@@ -85,7 +84,7 @@ def test_restore_requires_confirmation(meshkit: Meshkit, file: str) -> None:
 def test_restore_warns_of_failing_requests_with_official_chart(
     meshkit: Meshkit, world: FakeFederation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse")
     world.federation = officially(world.federation)
     runner.run(world.context())
@@ -126,7 +125,7 @@ def test_newest_secrets_are_used(
     """If another machine has replaced secrets, meshkit finds the new secrets in the clusters or in the backup."""
     monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse")
     old, path = mesh.state.export_files(), str(tmp_path / "mesh.backup")
-    steps = [lambda: runner.run(mesh.context(), gossip_key.STEPS), lambda: meshkit("backup", path)]
+    steps = [lambda: runner.run(mesh.context(), gossip_rotation.STEPS), lambda: meshkit("backup", path)]
     for step in steps if is_lost else reversed(steps):
         step()
     new = mesh.state.secrets()

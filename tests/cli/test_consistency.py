@@ -15,8 +15,7 @@ from meshkit import Fleet, Mesh
 from meshkit.base.compatibility.command_line import SPELLINGS
 from meshkit.cli.app import app
 from meshkit.cli.command_classes import hide_old_spellings
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.federation import backup_archive, runner
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 DEPLOY = "deploy backend --name api -n shop --context aks --set image.tag=1 --yes"
@@ -195,7 +194,7 @@ def test_old_spelling_works_but_is_not_in_help(tree, meshkit, name, line, new):
 
 @pytest.mark.parametrize("name", CHANGING)
 def test_dry_run_neither_writes_nor_locks_nor_asks(world, meshkit, monkeypatch, tmp_path, name):
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     monkeypatch.setattr("meshkit.api.demo.page_server.start", lambda *_: None)
     monkeypatch.chdir(tmp_path)
     if name.startswith("deploy"):

@@ -14,7 +14,7 @@ from meshkit.base.errors import UsageError
 from meshkit.cli import completion
 from meshkit.clusters import context_names
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 ARN = "arn:aws:eks:eu-west-1:123456789012:cluster/prod"
 GKE = "gke_shop-123_europe-west1-b_prod"

@@ -7,11 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.backup import archive
-from meshkit.mesh.federation.backup.create import KEPT, STEP, create_backup
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.state.state_files import is_intact
+from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation.backup_creation import KEPT, STEP, create_backup
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import is_intact
 from meshkit.mesh.pki.authority import combine_copies, examine_key
 
 PASSPHRASE = b"correct horse"
@@ -20,7 +19,7 @@ PASSPHRASE = b"correct horse"
 @pytest.fixture
 def mesh(world, monkeypatch):
     """Return a healthy federation whose CA key has no passphrase."""
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     runner.run(world.context())
     return world
 
@@ -173,5 +172,7 @@ def test_last_backup_with_good_key_is_never_pruned(mesh, loss):
         runner.run(mesh.context(state=State("mesh")), (STEP,))
     folder = mesh.state.path / "backups"
     key = (folder / "passphrase").read_bytes()
-    kept = [archive.Backup.parse(each.read_bytes(), key).files[file.name] for each in sorted(folder.glob("*.backup"))]
+    kept = [
+        backup_archive.Backup.parse(each.read_bytes(), key).files[file.name] for each in sorted(folder.glob("*.backup"))
+    ]
     assert kept == [good, *[bad] * KEPT]

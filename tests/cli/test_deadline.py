@@ -11,8 +11,7 @@ from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation import future_certificates, manifests, runner, server_reload
-from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.federation import backup_archive, mesh_manifests, runner, secret_reload, server_certificates
 from meshkit.mesh.pki import certs
 
 YEAR_S = 365 * 86400
@@ -23,7 +22,7 @@ KEEPER = Ref("Deployment", consul_names.KEEPER, "consul")
 
 @pytest.fixture
 def mesh(world, monkeypatch):
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     runner.run(world.context())
     return world
 
@@ -34,7 +33,7 @@ def read_status(meshkit):
 
 
 def read_keys(mesh):
-    found = (future_certificates.read(mesh.clusters[dc.name], dc) for dc in mesh.federation.datacenters)
+    found = (server_certificates.read_future(mesh.clusters[dc.name], dc) for dc in mesh.federation.datacenters)
     return {key for series in found for _, key in series.pairs}
 
 
@@ -43,9 +42,9 @@ def let_years_pass(mesh, years):
     mesh.clock.advance(years * YEAR_S)
     for dc in mesh.federation.datacenters:
         cluster = mesh.clusters[dc.name]
-        current = future_certificates.read(cluster, dc).find_current(mesh.clock.now())
-        cluster.apply(manifests.create_server_secret(dc, current))
-        server_reload.reload_servers(mesh.context(), "test", dc)
+        current = server_certificates.read_future(cluster, dc).find_current(mesh.clock.now())
+        cluster.apply(mesh_manifests.create_server_secret(dc, current))
+        secret_reload.reload_servers(mesh.context(), "test", dc)
 
 
 def lose_ca_key(mesh):
@@ -114,12 +113,12 @@ def test_federate_without_ca_key_installs_certificate_that_keeper_has_missed(mes
 
 def test_day_is_that_of_servers_that_have_not_loaded_their_secret(meshkit, mesh, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(server_reload, "reload_servers", lambda *_: None)
+        patch.setattr(secret_reload, "reload_servers", lambda *_: None)
         let_years_pass(mesh, 0.8)
     mesh.clusters["eks"].remove(KEEPER)
     assert "expires on 2027-01-01; before that day, run: meshkit federate" in meshkit("status").out
     assert "expires on 2031-05-02" in meshkit("federate").out
-    assert not server_reload.find_outdated_servers(mesh.context(), mesh.federation.secondaries[0])
+    assert not secret_reload.find_outdated_servers(mesh.context(), mesh.federation.secondaries[0])
 
 
 @pytest.mark.usefixtures("mesh")

@@ -16,7 +16,7 @@ from meshkit.api.demo.demo_installation import FEDERATION
 from meshkit.lab import cluster_registry, lab, packages, preflight, toolchain, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.traffic.settings import SettingsChange
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 
 Meshkit = Callable[..., Any]

@@ -12,7 +12,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.files import formats
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.state.state_files import FederationIdentity
+from meshkit.mesh.federation.state_files import FederationIdentity
 from meshkit.services.expose.pod.proxy_names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
 from released import COMMITS, extract
 

@@ -15,7 +15,7 @@ from fakes.federation import FakeFederation, described
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.desired import merge
+from meshkit.mesh.federation.desired import settings_merge
 
 Meshkit = Callable[..., Any]
 KUBECONFIG = """\
@@ -208,13 +208,13 @@ def test_without_clusters_restores_desired_state(meshkit: Meshkit, world: FakeFe
 
 def test_concurrent_change_is_refused(meshkit: Meshkit, world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     meshkit("federate", "aks", "eks")
-    resolve = merge.resolve
+    resolve = settings_merge.resolve
 
     def meanwhile(*arguments: Any) -> Federation:
         world.state.save_identity(described(("aks", "eks", "gke")))
         return resolve(*arguments)
 
-    monkeypatch.setattr(merge, "resolve", meanwhile)
+    monkeypatch.setattr(settings_merge, "resolve", meanwhile)
     result = meshkit("federate", "aks", "eks")
     assert result.code == 1
     assert "meshkit: error: another run changed the federation in the meantime" in result.err

@@ -12,7 +12,7 @@ from fakes.federation import OFFICIAL
 from meshkit import __version__
 from meshkit.deploy.helm_releases import get_charts_directory
 from meshkit.mesh.federation.charts.light import source as light_source
-from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation.install import mesh_releases
 
 OTHER_VERSIONS = pytest.mark.parametrize("other", ["0.1.0", "99.0.0"], ids=["earlier", "later"])
 
@@ -42,7 +42,7 @@ def federate(meshkit, world, *arguments: str) -> list[list[str]]:
 def test_included_charts_are_replaced_once(meshkit, world, monkeypatch, tmp_path, other):
     folder = copy_charts(tmp_path / "charts", other)
     with monkeypatch.context() as patch:
-        patch.setattr(charts, "get_charts_directory", lambda: folder)
+        patch.setattr(mesh_releases, "get_charts_directory", lambda: folder)
         patch.setattr(light_source, "get_charts_directory", lambda: folder)
         federate(meshkit, world, "--chart", "light")
     assert get_versions(world, "consul") == {other}
@@ -72,7 +72,7 @@ def test_light_chart_at_path_can_change_its_version(meshkit, world, tmp_path, is
 def test_official_chart_is_left_alone(meshkit, world, monkeypatch, tmp_path, other):
     folder = copy_charts(tmp_path / "charts", other)
     with monkeypatch.context() as patch:
-        patch.setattr(charts, "get_charts_directory", lambda: folder)
+        patch.setattr(mesh_releases, "get_charts_directory", lambda: folder)
         patch.setattr(light_source, "get_charts_directory", lambda: folder)
         federate(meshkit, world, "--chart", str(OFFICIAL))
 

@@ -10,12 +10,12 @@ from fakes.faults import Killer
 from fakes.federation import officially
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import future_certificates, runner
+from meshkit.mesh.federation import runner, server_certificates
 from meshkit.mesh.federation.charts.official import application_pods
 from meshkit.mesh.federation.install import gateway_replacement
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import certificates as certificate_steps
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import certificate_step
 
 ALL = ["ca", "gossip-key", "tokens", "mesh-ca"]
 
@@ -38,7 +38,7 @@ def read_revoked_roots(team):
 def copy_certificates(team):
     """Return the current, the next and the last server certificate of gke."""
     cluster = team.world.clusters["gke"]
-    series = future_certificates.read(cluster, team.world.federation.datacenters[2])
+    series = server_certificates.read_future(cluster, team.world.federation.datacenters[2])
     current = secret_text(cluster.get(Ref("Secret", "meshkit-server-cert", "consul")), "tls.crt")
     return [current, series.pairs[1][0], series.pairs[-1][0]]
 
@@ -96,7 +96,7 @@ def test_open_connections_end_before_new_secrets_exist(team, monkeypatch):
 
 
 def test_ca_of_unfinished_rotation_is_replaced_too(team):
-    team.stop_before("rotate ca", certificate_steps, "replace_certificate")
+    team.stop_before("rotate ca", certificate_step, "replace_certificate")
     team.run("rotate certificates")
     certificates = copy_certificates(team)
     team.run("leave gke --yes")

@@ -13,7 +13,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import PROBE
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import pod_webhook
-from meshkit.mesh.federation.steps import settings
+from meshkit.mesh.federation.steps import settings_step
 
 
 def get_notes(result):
@@ -94,7 +94,7 @@ def test_failed_preflight_has_no_notes(meshkit, world, monkeypatch):
 
 @pytest.mark.usefixtures("world")
 def test_unreachable_cluster_is_reported_as_unknown(meshkit, monkeypatch):
-    monkeypatch.setattr(settings, "require_data", fail_with(UnreachableError("no route", scope="eks")))
+    monkeypatch.setattr(settings_step, "require_data", fail_with(UnreachableError("no route", scope="eks")))
     assert "left in eks: unknown, because meshkit can't read the cluster" in get_notes(
         meshkit("federate", "aks", "eks")
     )

@@ -32,7 +32,7 @@ UNUSED_BY_ALL = {
     "scapy",
     "meshkit.deploy.run",
     "meshkit.lab",
-    "meshkit.mesh.federation.charts.official.chart",
+    "meshkit.mesh.federation.charts.official.official_chart",
     "meshkit.mesh.federation.runner",
     "meshkit.provision",
     "meshkit.services.expose.pod.envoy_control",

@@ -9,7 +9,7 @@ from fakes.nodes import GRACE_S
 from fakes.proxies import FakeProxies
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.install import workloads
+from meshkit.mesh.federation.install import mesh_workloads
 from meshkit.mesh.federation.node_loss import NodeLostError
 
 LOST = "aks: node one in zone a doesn't respond"
@@ -50,7 +50,7 @@ def check(meshkit):
 
 def get_restart(cluster):
     template = cluster.find(Ref("StatefulSet", "consul-server", "consul"))["spec"]["template"]
-    return template["metadata"].get("annotations", {}).get(workloads.RESTART_ANNOTATION)
+    return template["metadata"].get("annotations", {}).get(mesh_workloads.RESTART_ANNOTATION)
 
 
 @PERIODS

@@ -15,7 +15,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.dns import configuration, corefile, forwarding, manual_commands
+from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding, dns_zones
 from meshkit.services.exports import export_installation
 
 CACHE = """\
@@ -59,7 +59,7 @@ class Lookups:
 @pytest.fixture
 def lookups(world, monkeypatch):
     found = Lookups(world.clock)
-    monkeypatch.setattr(forwarding, "find_failure", lambda _, dc: found.look_up(dc.name))
+    monkeypatch.setattr(dns_forwarding, "find_failure", lambda _, dc: found.look_up(dc.name))
     monkeypatch.setattr(export_installation, "_call", lambda _, place, __: found.look_up(place.datacenter))
     return found
 
@@ -118,7 +118,7 @@ def test_node_cache_stops_command_until_it_has_printed_block(eks, run, line, zon
 
     assert "edit configmap/node-local-dns" in output
     block = textwrap.dedent(re.search(rf"(?ms)^( +){zone}:53 {{.*?^\1}}\n", output)[0])
-    assert ["bind", "192.0.2.10"] in corefile.list_plugins(block, zone)
+    assert ["bind", "192.0.2.10"] in dns_zones.list_plugins(block, zone)
     put_cache(eks, BYPASSING + block)
     run(line)
     assert "configmap/coredns" not in run("federate --dry-run")
@@ -181,8 +181,8 @@ def test_eks_add_on_gets_one_corefile_with_all_zones(eks, run):
 
     (text,) = list_corefiles(run("federate --dns --service-exports"))
 
-    assert corefile.has_zone(text, "consul")
-    assert corefile.has_zone(text, "clusterset.local")
+    assert dns_zones.has_corefile_zone(text, "consul")
+    assert dns_zones.has_corefile_zone(text, "clusterset.local")
     assert list_corefiles(run("dns enable --dry-run")) == [text]
     eks.put(config | {"data": {"Corefile": text}})
     assert list_corefiles(run("destroy --yes"))[-1] == dns.COREFILE
@@ -190,13 +190,13 @@ def test_eks_add_on_gets_one_corefile_with_all_zones(eks, run):
 
 def test_autopilot_clusters_get_zones_of_their_own(world):
     context = world.context()
-    found = configuration.Configuration(SETTINGS["gke-autopilot"], "10.43.0.10")
+    found = dns_configuration.Configuration(SETTINGS["gke-autopilot"], "10.43.0.10")
     names = set()
     for each in context.clusters:
         dc = replace(each, context=f"gke_shop_europe-west1_{each.name}")
-        commands = manual_commands.create_commands(context, dc, found, enabled=True)
+        commands = dns_forwarding.create_commands(context, dc, found, enabled=True)
         name = re.search(r"managed-zones create (\S+)", commands)[1]
         assert re.search(rf"--gkeclusters projects/shop/locations/[a-z0-9-]+/clusters/{dc.name} ", commands)
-        assert f"delete {name} " in manual_commands.create_commands(context, dc, found, enabled=False)
+        assert f"delete {name} " in dns_forwarding.create_commands(context, dc, found, enabled=False)
         names.add(name)
     assert len(names) == 2

@@ -13,7 +13,7 @@ from meshkit import Fleet
 from meshkit.base.errors import UnreachableError
 from meshkit.cli.app import app
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.mesh_yaml import mesh_file
 
 URL = "https://shop.example/health"
 CORRECTIONS = {
@@ -252,16 +252,16 @@ def test_init_prints_federation_of_another_machine(meshkit, world):
 def test_official_is_a_name_of_the_official_chart(tmp_path):
     (tmp_path / "official").mkdir()  # a directory without a chart doesn't count
     (tmp_path / "mesh.yaml").write_text("chart: official\ndatacenters: {aks: {context: aks}, eks: {context: eks}}")
-    expected = build.from_arguments(["aks", "eks"], chart="hashicorp")
+    expected = mesh_file.from_arguments(["aks", "eks"], chart="hashicorp")
 
-    assert build.from_arguments(["aks", "eks"], chart="official") == expected
-    assert build.load(tmp_path / "mesh.yaml") == expected
+    assert mesh_file.from_arguments(["aks", "eks"], chart="official") == expected
+    assert mesh_file.load(tmp_path / "mesh.yaml") == expected
 
 
 @pytest.mark.usefixtures("kubeconfig")
 def test_chart_in_directory_named_official_wins(tmp_path):
     chart = shutil.copytree(OFFICIAL, tmp_path / "official")
-    assert build.from_arguments(["aks", "eks"], chart="official").chart_path == str(chart.resolve())
+    assert mesh_file.from_arguments(["aks", "eks"], chart="official").chart_path == str(chart.resolve())
 
 
 @pytest.mark.usefixtures("kubeconfig")

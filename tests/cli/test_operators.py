@@ -17,14 +17,14 @@ import typer
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.lease import TIME
-from meshkit.mesh.federation import manifests
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import mesh_manifests
+from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
 Meshkit = Callable[..., Any]
 Machine = Callable[[str], None]
-MARKER = Ref("ConfigMap", manifests.FEDERATION_CONFIGMAP, "consul")
+MARKER = Ref("ConfigMap", mesh_manifests.FEDERATION_CONFIGMAP, "consul")
 NAMES = ("aks", "eks", "gke", "oke")
 ADDRESSES = ("--gateway-address", "aks=203.0.113.1", "--gateway-address", "eks=203.0.113.2")
 CONTEXTS = "".join(f"- {{name: {name}, context: {{cluster: c, user: u}}}}\n" for name in NAMES)
@@ -173,7 +173,7 @@ def test_yes_does_not_join_new_clusters_to_found_federation(meshkit: Meshkit, wo
     assert meshkit("federate", "aks", "gke", "oke", "--dry-run").err.count("needs the CA key") == 1
 
 
-@pytest.mark.parametrize("secret", [manifests.STATE_SECRET, manifests.CA_KEY_SECRET])
+@pytest.mark.parametrize("secret", [mesh_manifests.STATE_SECRET, mesh_manifests.CA_KEY_SECRET])
 def test_unencrypted_ca_key_from_cluster_is_refused(
     meshkit: Meshkit, world: FakeFederation, foreign: dict[str, bytes], secret: str
 ) -> None:
@@ -193,7 +193,7 @@ def test_secondary_can_not_replace_ca_while_primary_is_unreachable(
     datacenters = tuple(replace(dc, primary=dc.name == primary) for dc in identity.federation.datacenters)
     claimed = replace(identity, federation=replace(identity.federation, datacenters=datacenters))
     other = Authority.create(certs.load_profile("ca"), "mesh", world.clock.now()).dump(b"attacker")
-    plant(world, manifests.STATE_SECRET, {"authority.pem": other, "federation.json": claimed.dump()}, "eks")
+    plant(world, mesh_manifests.STATE_SECRET, {"authority.pem": other, "federation.json": claimed.dump()}, "eks")
     world.clusters["aks"].faults.unreachable = True
 
     meshkit("federate")
@@ -205,7 +205,9 @@ def test_other_files_from_cluster_are_ignored(
     meshkit: Meshkit, world: FakeFederation, foreign: dict[str, bytes], tmp_path: Path
 ) -> None:
     # With a server certificate and its key, a cluster could join without the CA key.
-    plant(world, manifests.STATE_SECRET, dict.fromkeys(("server-gke.pem", "../outside"), foreign["server-eks.pem"]))
+    plant(
+        world, mesh_manifests.STATE_SECRET, dict.fromkeys(("server-gke.pem", "../outside"), foreign["server-eks.pem"])
+    )
     assert meshkit("federate").code == 0
     assert State("mesh").server_certificate("gke") is None
     assert not (tmp_path / "new" / "outside").exists()

@@ -13,8 +13,8 @@ from meshkit.base.errors import RejectedError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import manifests, runner
-from meshkit.mesh.federation.promotion import handover, roles, root_ca
+from meshkit.mesh.federation import mesh_manifests, runner
+from meshkit.mesh.federation.promotion import promotion_steps, root_handover, server_roles
 
 PROMOTE = "promote eks --yes"
 
@@ -30,7 +30,7 @@ def test_federation_moves_completely(team):
     assert "gke is the primary of federation mesh" in done.out
     team.check_primary("gke")
     assert all(root.is_cross_signed for root in team.world.wan.store("gke").mesh_ca.known)
-    key = Ref("Secret", manifests.CA_KEY_SECRET, "consul")
+    key = Ref("Secret", mesh_manifests.CA_KEY_SECRET, "consul")
     assert [name for name in NAMES if team.world.clusters[name].held(key)] == ["gke"]
     team.run("leave aks eks --yes")
     team.run("rotate ca mesh-ca")
@@ -40,7 +40,11 @@ def test_federation_moves_completely(team):
 
 def test_promotion_names_token_of_foreign_bootstrap(team):
     assert "ACL bootstrap" not in team.run("promote gke --yes").err
-    token = {"AccessorID": "foreign", "Description": roles.BOOTSTRAPPED, "Policies": [{"Name": "global-management"}]}
+    token = {
+        "AccessorID": "foreign",
+        "Description": server_roles.BOOTSTRAPPED,
+        "Policies": [{"Name": "global-management"}],
+    }
     team.world.wan.store("gke").tokens["unknown"] = token
 
     assert "acl token delete -id foreign" in team.run(PROMOTE).err
@@ -130,7 +134,7 @@ def test_new_primary_can_be_recovered(team, is_older):
 
 
 def test_other_changes_wait(team):
-    team.stop_before(PROMOTE, roles, "start_secondaries")
+    team.stop_before(PROMOTE, server_roles, "start_secondaries")
     for line in (
         "federate",
         "deny web api",
@@ -146,13 +150,14 @@ def test_other_changes_wait(team):
 
 
 def test_change_through_old_primary_is_not_lost_silently(team):
-    team.stop_before(PROMOTE, roles, "start_secondaries")
+    team.stop_before(PROMOTE, server_roles, "start_secondaries")
     team.world.wan.store("aks").put(config_entries.with_intention(None, Intention("web", "api", "deny")))
     assert "Consul will delete intention from web to api: deny" in team.run(PROMOTE).err
 
 
 @pytest.mark.parametrize(
-    ("module", "function"), [(root_ca, "share_key"), (handover, "spread"), (roles, "_confirm_late_changes")]
+    ("module", "function"),
+    [(root_handover, "share_key"), (promotion_steps, "spread"), (server_roles, "_confirm_late_changes")],
 )
 def test_promotion_can_be_canceled_until_old_primary_restarts(team, module, function):
     team.stop_before(PROMOTE, module, function)
@@ -170,7 +175,7 @@ def test_machine_without_state_continues_while_markers_differ(team, place):
 
 
 def test_late_cancellation_is_refused(team):
-    team.stop_before(PROMOTE, root_ca, "replace_root")
+    team.stop_before(PROMOTE, root_handover, "replace_root")
     assert "too late to cancel" in team.fail("promote aks --yes")
 
 
@@ -200,7 +205,7 @@ def test_old_primary_keeps_its_role_if_the_new_one_cannot_sign(team, monkeypatch
 
 
 def test_lost_secondary_does_not_block_an_unfinished_promotion(team):
-    team.stop_before(PROMOTE, roles, "start_secondaries")
+    team.stop_before(PROMOTE, server_roles, "start_secondaries")
     team.lose("gke")
     assert "add --skip gke" in team.fail(PROMOTE)
     team.run(f"{PROMOTE} --skip gke")

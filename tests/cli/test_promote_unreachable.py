@@ -4,8 +4,8 @@ import pytest
 
 from fakes.faults import Killer
 from fakes.promotions import PARTS
-from meshkit.mesh.federation.promotion import roles, root_ca, uncrossed_root
-from meshkit.mesh.federation.rotation import mesh_ca, tokens
+from meshkit.mesh.federation.promotion import root_handover, server_roles
+from meshkit.mesh.federation.rotation import mesh_ca, token_rotation
 
 FORCE = "promote eks --unreachable --yes"
 SURVIVORS = ("eks", "gke")
@@ -39,7 +39,7 @@ def test_sidecars_are_rebuilt_once_all_survivors_have_the_new_root(team):
     before = read_defaults()
     team.lose("aks")
     team.stop_before(FORCE, mesh_ca, "wait_for_root")
-    assert read_defaults().keys() - before.keys() == {uncrossed_root.MARKER}
+    assert read_defaults().keys() - before.keys() == {root_handover.MARKER}
     team.run(FORCE)
     assert read_defaults() == before
 
@@ -95,14 +95,14 @@ def test_changes_of_other_machines_survive(team):
 
 
 def test_unfinished_rotation_does_not_block_the_replacement(team):
-    team.stop_before("rotate tokens", tokens.workloads, "restart")
+    team.stop_before("rotate tokens", token_rotation.workloads, "restart")
     assert "meshkit rotate tokens" in team.fail("promote eks --yes")
     team.lose("aks")
     team.run(FORCE)
     team.check_primary("eks", SURVIVORS)
 
 
-@pytest.mark.parametrize(("module", "function"), [(root_ca, "share_key"), (roles, "start_secondaries")])
+@pytest.mark.parametrize(("module", "function"), [(root_handover, "share_key"), (server_roles, "start_secondaries")])
 def test_loss_of_old_primary_during_planned_promotion(team, module, function):
     team.stop_before("promote eks --yes", module, function)
     team.lose("aks")
@@ -110,7 +110,9 @@ def test_loss_of_old_primary_during_planned_promotion(team, module, function):
     team.check_primary("eks", SURVIVORS)
 
 
-@pytest.mark.parametrize(("module", "function"), [(root_ca, "share_key"), (roles, "_confirm_late_changes")])
+@pytest.mark.parametrize(
+    ("module", "function"), [(root_handover, "share_key"), (server_roles, "_confirm_late_changes")]
+)
 def test_loss_of_new_primary_during_planned_promotion(team, module, function):
     team.stop_before("promote eks --yes", module, function)
     team.lose("eks")

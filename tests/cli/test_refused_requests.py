@@ -21,7 +21,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.cli import app, terminal
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.services.expose.pod.proxy_names import NO_PODS
 from probes.control.test_results import packed, store, window

@@ -14,7 +14,7 @@ from fakes.federation import FakeFederation
 from fakes.workloads import Rollout
 from meshkit.base.errors import MeshkitError
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 Meshkit = Callable[..., Any]
 

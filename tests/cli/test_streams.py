@@ -19,7 +19,7 @@ from meshkit.base import redaction
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.cli import console, narration
-from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation import state_directory
 from meshkit.report import formatting
 from meshkit.report.live_view import LiveView
 

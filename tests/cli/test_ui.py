@@ -22,7 +22,7 @@ from fakes.faults import signal_other_thread
 from fakes.federation import described
 from linux_only import needs_linux
 from meshkit.cli.ui import _open_browser, _print_after_enter
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 COMMAND = (str(Path(sys.executable).with_name("meshkit")), "ui", "--no-open")
 

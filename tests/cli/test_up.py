@@ -17,7 +17,7 @@ from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 from meshkit.provision import cloud_provider, contexts, emptying
 from meshkit.provision.records import Access, Plan
 

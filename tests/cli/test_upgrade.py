@@ -16,7 +16,7 @@ from fakes.federation import FakeFederation, official_chart
 from meshkit.deploy.helm_releases import get_charts_directory
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import chart_versions
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 Meshkit = Callable[..., Any]
 

@@ -22,11 +22,11 @@ from meshkit.api import consul_upgrades
 from meshkit.cli import terminal
 from meshkit.mesh.consul.consul_names import LOCAL_AUTH_METHOD
 from meshkit.mesh.federation import runner, shared_state
-from meshkit.mesh.federation.charts.official import source
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.charts.official import official_source
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.state.unfinished import find_unfinished
-from meshkit.mesh.federation.steps.datacenters import update_consul
+from meshkit.mesh.federation.state_directory import find_unfinished
+from meshkit.mesh.federation.steps.datacenter_step import update_consul
 
 Meshkit = Callable[..., Any]
 UPGRADE = ("upgrade", "--consul-version", "2.1.1", "--yes")
@@ -284,9 +284,9 @@ def test_gitops_hints_lead_through_each_stop(meshkit: Meshkit, official: FakeFed
         committed = replace(identity.federation, gitops=False, chart_version=chart)
         context = replace(official.context(), federation=committed)
         for dc in committed.datacenters:
-            source.download(context, dc)
-            update_consul(context, "", dc, releases.require_gateway_addresses(context))
-            releases.install(context, "", dc, releases.create_probe_spec(context, dc))
+            official_source.download(context, dc)
+            update_consul(context, "", dc, mesh_releases.require_gateway_addresses(context))
+            mesh_releases.install(context, "", dc, mesh_releases.create_probe_spec(context, dc))
 
     official.federation = replace(official.federation, gitops=True)
     shared_state.publish_everywhere(official.context())

@@ -17,9 +17,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import clients, concurrent_calls
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import Once
-from meshkit.mesh.federation import connections, runner
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import datacenters, gateways, trust
+from meshkit.mesh.federation import consul_connections, runner
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import datacenter_step, gateway_step, trust_step
 
 KUBECONFIG = """\
 apiVersion: v1
@@ -59,7 +59,7 @@ def consul_clients(monkeypatch: pytest.MonkeyPatch) -> type[FakeClient]:
     monkeypatch.setattr(FakeClient, "made", [], raising=False)
     monkeypatch.setattr(FakeClient, "closed", 0, raising=False)
     monkeypatch.setattr(FakeClient, "answers", ["10.42.0.9:8300"], raising=False)
-    monkeypatch.setattr(connections, "ConsulClient", FakeClient)
+    monkeypatch.setattr(consul_connections, "ConsulClient", FakeClient)
     return FakeClient
 
 
@@ -100,7 +100,7 @@ def test_consul_client_uses_ready_server_and_closes_connection(consul_clients: t
     mesh = FakeFederation()
     runner.run(mesh.context())
     with ExitStack() as stack:
-        connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
+        consul_connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
         name, port, token, ca_file = consul_clients.made[0]
         held, authority = mesh.state.secrets(), mesh.state.authority()
         assert held
@@ -114,7 +114,7 @@ def test_consul_client_uses_ready_server_and_closes_connection(consul_clients: t
 def _started() -> FakeFederation:
     """Return a federation with two servers in each datacenter."""
     mesh = FakeFederation(servers=2)
-    for step in (trust, gateways, datacenters):
+    for step in (trust_step, gateway_step, datacenter_step):
         step.act(mesh.context())
     for cluster in mesh.clusters.values():
         for _ in range(3):  # looks until the pods run
@@ -136,7 +136,7 @@ def test_consul_client_tries_next_server(
     mesh = _started()
     consul_clients.answers = answers
     with ExitStack() as stack:
-        connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("aks")
+        consul_connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("aks")
         assert consul_clients.closed == closed
 
 
@@ -151,7 +151,7 @@ def test_missing_leader_is_unreachable_error(
         mesh.clusters["eks"].remove(Ref("StatefulSet", "consul-server", "consul"))
     message = "eks: no reachable Consul server has a leader yet"
     with ExitStack() as stack, pytest.raises(UnreachableError, match=message):
-        connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
+        consul_connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
     assert consul_clients.closed == len(consul_clients.made)
 
 
@@ -160,7 +160,7 @@ def test_timeout_is_not_reported_as_missing_leader(consul_clients: type[FakeClie
     runner.run(mesh.context())
     consul_clients.answers = [UnreachableError("the request timed out")]
     with ExitStack() as stack, pytest.raises(UnreachableError, match="server responds: the request timed out"):
-        connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
+        consul_connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
 
 
 def test_unreadable_token_is_read_only_once(consul_clients: type[FakeClient]) -> None:
@@ -168,7 +168,7 @@ def test_unreadable_token_is_read_only_once(consul_clients: type[FakeClient]) ->
     away = mesh.clusters["aks"].faults
     away.unreachable, away.calls = True, 0
     with ExitStack() as stack, pytest.raises(UnreachableError, match="aks: can't connect to the API server") as raised:
-        connections._ConsulConnections(mesh.federation, State("elsewhere"), mesh.clusters, stack).open("eks")
+        consul_connections._ConsulConnections(mesh.federation, State("elsewhere"), mesh.clusters, stack).open("eks")
     assert "the connection to the primary's cluster" in raised.value.hint
     assert (away.calls, consul_clients.made) == (1, [])
 

@@ -12,7 +12,7 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation_state import LostNode, describe_lost_nodes
 from meshkit.clusters.node_states import REMEMBER_S, STALE_S, NodeStates, list_lost_nodes
 from meshkit.clusters.wrappers.composition import Guards, guard_kube
-from meshkit.mesh.federation.server_choice import Servers
+from meshkit.mesh.federation.consul_connections import Servers
 
 
 class Cluster:

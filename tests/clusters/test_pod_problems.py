@@ -13,7 +13,7 @@ from meshkit.base.events import Event, Note, ignore
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pod_problems
 from meshkit.clusters.pod_problems import FINAL_S, PENDING_S, PodProblem, find_problem
-from meshkit.mesh.federation.pod_rules import CONSUL_PODS
+from meshkit.mesh.federation.context import CONSUL_PODS
 
 DC = Datacenter("aks", "aks", primary=True)
 IMAGE = "registry.example/consul:9"

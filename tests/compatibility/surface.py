@@ -22,7 +22,7 @@ from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
-from meshkit.mesh.federation.mesh_yaml import schema
+from meshkit.mesh.federation.mesh_yaml import mesh_schema
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.specs import probe_fields, probe_schema
 
@@ -132,9 +132,9 @@ def _find_parameters(method: Any) -> Iterator[str]:
 
 def _find_keys() -> Names:
     models = {
-        "mesh.yaml": schema.FederationSchema,
-        "mesh.yaml datacenters": schema.DatacenterSchema,
-        "mesh.yaml expose": schema.ExposeSchema,
+        "mesh.yaml": mesh_schema.FederationSchema,
+        "mesh.yaml datacenters": mesh_schema.DatacenterSchema,
+        "mesh.yaml expose": mesh_schema.ExposeSchema,
         "app.yaml": release.AppFile,
         "app.yaml releases": release.Release,
         "app.yaml checks": release.Check,

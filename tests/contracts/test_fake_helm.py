@@ -9,7 +9,7 @@ import pytest
 from contracts.helm import HelmContract, Probe
 from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster
-from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation.install import mesh_releases
 
 
 class TestFakeHelm(HelmContract):
@@ -27,7 +27,7 @@ class TestFakeHelm(HelmContract):
 
     @pytest.fixture
     def probe(self) -> Probe:
-        return charts.get_probe_chart(), {"service": "mesh-probe-aks", "datacenter": "aks"}
+        return mesh_releases.get_probe_chart(), {"service": "mesh-probe-aks", "datacenter": "aks"}
 
     @pytest.fixture
     def leave(self, helm: FakeHelm) -> Any:

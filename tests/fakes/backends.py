@@ -14,9 +14,9 @@ from meshkit.base.events import Event, Observer
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube
-from meshkit.mesh.federation import connections
+from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 
 def replace_backends(monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
@@ -42,7 +42,7 @@ def replace_backends(monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
             raise UsageError(f"there is no context {unknown[0]}", hint="kubectl config get-contexts")
         return {dc.name: made.clusters[dc.context] for dc in datacenters}
 
-    monkeypatch.setattr(connections, "connect", connect)
+    monkeypatch.setattr(consul_connections, "connect", connect)
     monkeypatch.setattr(clients, "open_clusters", open_clusters)
     monkeypatch.setattr(clients, "open_unasked", lambda name: open_clusters((Datacenter(name, name),))[name])
     monkeypatch.setattr(clients, "open_helms", lambda _: made.wan.helms.__getitem__)

@@ -14,10 +14,10 @@ from fakes.reconcile import reconcile
 from fakes.wan import FakeWan
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation.charts.official import resources
+from meshkit.mesh.federation.charts.official import entry_resources
 
 INJECTOR = "consul-connect-injector"
-KINDS = tuple(resources.KINDS.values())
+KINDS = tuple(entry_resources.KINDS.values())
 HELM = {"meta.helm.sh/release-name": "consul", "meta.helm.sh/release-namespace": "consul"}
 LABELS = {"app": "consul", "component": "connect-injector", "release": "consul", "heritage": "Helm"}
 
@@ -94,7 +94,7 @@ class FakeController:
             raise MeshkitError(
                 f"{denied}an existing ServiceIntentions resource has `spec.destination.name: {destination}`"
             )
-        if manifest["kind"] == resources.INTENTIONS_KIND and not manifest["spec"].get("sources"):
+        if manifest["kind"] == entry_resources.INTENTIONS_KIND and not manifest["spec"].get("sources"):
             raise MeshkitError(f"{denied}spec.sources: Required value: at least one source must be specified")
 
     # Controller
@@ -137,13 +137,13 @@ class FakeController:
         if outcome.condition:
             self._turns += 1  # the time of a condition always changes, even if the rest stays the same
             condition = outcome.condition | {"lastTransitionTime": f"turn {self._turns}"}
-            meta = resource["metadata"] | {"finalizers": [f"finalizers.{resources.GROUP}"]}
+            meta = resource["metadata"] | {"finalizers": [f"finalizers.{entry_resources.GROUP}"]}
             self._cluster.put(resource | {"metadata": meta, "status": {"conditions": [condition]}})
 
     def _release(self, resource: Manifest) -> None:
         """Remove Consul's finalizer. Other finalizers keep the object."""
         meta = resource["metadata"]
-        kept = [name for name in meta.get("finalizers") or () if not name.endswith(resources.GROUP)]
+        kept = [name for name in meta.get("finalizers") or () if not name.endswith(entry_resources.GROUP)]
         self._cluster.put(resource | {"metadata": meta | {"finalizers": kept}})
         if meta.get("deletionTimestamp") and not kept:
             self._cluster.remove(Ref(resource["kind"], meta["name"], meta.get("namespace", "")))

@@ -29,11 +29,10 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards
 from meshkit.mesh.consul import versions
-from meshkit.mesh.federation import state_refresh
-from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.pod_rules import is_mesh_pod
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.state.state_files import UNSTORED_CONSUL
+from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation.context import Context, is_mesh_pod
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import UNSTORED_CONSUL
 
 NAMES = ("aks", "eks")
 TIMEOUT_S = 60.0
@@ -151,7 +150,7 @@ class FakeFederation:
         """Return the context of a new run, which uses the clusters' copy of the state if it is newer."""
         state, known = self.state, self.state.identity()
         assert known
-        state_refresh.refresh(state, known, lambda dc: self.clusters[dc.context], dict)
+        shared_state.refresh(state, known, lambda dc: self.clusters[dc.context], dict)
         with state.locked():
             return self.context(state=state)
 

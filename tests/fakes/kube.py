@@ -27,7 +27,7 @@ from meshkit.base.errors import ConflictError, MeshkitError, NoResponseError, No
 from meshkit.clusters.backends.client_protocols import Execution, Manifest, Permission, Ref, Reply
 from meshkit.clusters.backends.kube_client import METADATA_FIELDS, keep_fields
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
+from meshkit.mesh.federation.mesh_components import DRAINING_LABEL
 
 Key = tuple[str, str, str]
 Answer = Callable[[str, int, str], tuple[int, str] | None]

@@ -7,7 +7,7 @@ from typing import Any
 from fakes.kube import FakeCluster
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation.charts.official.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
+from meshkit.mesh.federation.charts.official.network_test import CLIENT, CONTAINER, LISTENER, WEBHOOK_KIND, WEBHOOK_NAME
 
 REACHED, DROPPED = "http: server gave HTTP response to HTTPS client", "context deadline exceeded"
 REFUSED = "dial tcp 10.43.0.7:443: connect: connection refused"
@@ -62,10 +62,10 @@ class FakeNetwork:
         for found in self._cluster.every(WEBHOOK_KIND):
             hook = found["webhooks"][0]
             labels = (manifest["metadata"].get("labels") or {}).items()
-            if hook["name"] == WEBHOOK and hook["objectSelector"]["matchLabels"].items() <= labels:
+            if hook["name"] == WEBHOOK_NAME and hook["objectSelector"]["matchLabels"].items() <= labels:
                 end = self.calls.pop(0) if len(self.calls) > 1 else self.calls[0]
                 raise MeshkitError(
-                    f'Internal error occurred: failed calling webhook "{WEBHOOK}": failed to call webhook: '
+                    f'Internal error occurred: failed calling webhook "{WEBHOOK_NAME}": failed to call webhook: '
                     f'Post "https://meshkit-network-test.consul.svc:443/?timeout=4s": {end}',
                     scope=self._cluster.context,
                 )

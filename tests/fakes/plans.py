@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.removal import deleted_data
+from meshkit.mesh.federation.removal import teardown
 from meshkit.probes.control import schedule_release
 
 
@@ -20,7 +20,7 @@ class Everything(Approvals):
 
 def for_removal(context: Context, datacenters: Sequence[Datacenter] = ()) -> Context:
     """Approve the plan for the removal of these datacenters (default: all), and return the context."""
-    context.approvals.add(deleted_data.list_deletions(context, datacenters or context.clusters))
+    context.approvals.add(teardown.list_deletions(context, datacenters or context.clusters))
     return context
 
 

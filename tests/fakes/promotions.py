@@ -11,8 +11,7 @@ from fakes.kubeconfig import write_kubeconfig
 from fakes.proxies import FakeProxies
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import TOKENS
-from meshkit.mesh.federation import manifests, shared_state
-from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.federation import backup_archive, mesh_manifests, shared_state
 
 NAMES = ("aks", "eks", "gke")
 PARTS = 4
@@ -27,7 +26,7 @@ class Team:
         self.meshkit = meshkit
         self.folder = folder
         self._monkeypatch = monkeypatch
-        monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+        monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
         monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse battery")
         self.use("first")
         world.add_cluster("gke")
@@ -127,6 +126,6 @@ class Team:
             assert ("secrets.json" in shared_state.read(cluster, "consul").files) == (name == primary)
             assert bool(cluster.held(Ref("Secret", TOKENS["bootstrap"], "consul"))) == (name == primary)
             assert bool(cluster.held(Ref("Secret", TOKENS["replication"], "consul"))) == (name != primary)
-            assert bool(cluster.held(Ref("Lease", manifests.LEASE, "consul"))) == (name == primary)
+            assert bool(cluster.held(Ref("Lease", mesh_manifests.LEASE, "consul"))) == (name == primary)
         plan = self.run("federate --dry-run").out
         assert "nothing to change" in plan, plan

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fakes.wan import Store
 from meshkit.base.kubernetes import get_condition
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.federation.charts.official import resources
+from meshkit.mesh.federation.charts.official import entry_resources
 
 
 @dataclass(frozen=True)
@@ -24,16 +24,16 @@ class Outcome:
 
 def reconcile(resource: Manifest, store: Store, datacenter: str, fails_with: str = "") -> Outcome:
     """Write or delete the resource's entry in the primary's ``store``. ``fails_with`` is Consul's error for writes."""
-    entry = resources.create_entry(resource)
+    entry = entry_resources.create_entry(resource)
     key = entry["Kind"], entry["Name"]
     held = store.entries.get(key)
-    owner = (held or {}).get("Meta", {}).get(resources.DATACENTER, "")
-    ours, same = owner == datacenter, held is not None and resources.is_equivalent(entry, held)
+    owner = (held or {}).get("Meta", {}).get(entry_resources.DATACENTER, "")
+    ours, same = owner == datacenter, held is not None and entry_resources.is_equivalent(entry, held)
     if resource["metadata"].get("deletionTimestamp"):
         if held and ours and not fails_with:
             del store.entries[key]
         return Outcome(released=not fails_with)
-    migrates = (resource["metadata"].get("annotations") or {}).get(resources.MIGRATE) == "true"
+    migrates = (resource["metadata"].get("annotations") or {}).get(entry_resources.MIGRATE) == "true"
     if fails_with:
         return _unsynced("ConsulAgentError", fails_with)
     if held and not same and not ours and not migrates:
@@ -42,7 +42,7 @@ def reconcile(resource: Manifest, store: Store, datacenter: str, fails_with: str
     if held and not same and migrates:
         return _unsynced("MigrationFailedError", "migration failed: Kubernetes resource does not match")
     if held is None or not same or (migrates and not ours):
-        store.put(entry | {"Meta": {"external-source": "kubernetes", resources.DATACENTER: datacenter}})
+        store.put(entry | {"Meta": {"external-source": "kubernetes", entry_resources.DATACENTER: datacenter}})
     elif get_condition(resource, "Synced").get("status") == "True":
         return Outcome()
     return Outcome({"type": "Synced", "status": "True", "reason": "", "message": ""})

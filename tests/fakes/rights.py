@@ -11,7 +11,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import KEEPER, TOKENS
-from meshkit.mesh.federation import connections
+from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.keeper.pod import certificate_renewal
 
 FORWARD = ("create", "pods/portforward")
@@ -40,9 +40,9 @@ class Rights:
         self.is_refused = lambda _: False
         self._world = world
         self._administrator = world.context()
-        self._connect = connections.connect
+        self._connect = consul_connections.connect
         open_clusters = clients.open_clusters
-        monkeypatch.setattr(connections, "connect", self.connect)
+        monkeypatch.setattr(consul_connections, "connect", self.connect)
         monkeypatch.setattr(clients, "open_clusters", lambda clusters: self._limit(open_clusters(clusters)))
         monkeypatch.setattr(clients, "open_unasked", lambda name: self._limit(world.clusters)[name])
 

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.mesh_yaml import mesh_file
 from meshkit.provision.configuration import choose_networks
 from meshkit.provision.records import Record
 from meshkit.provision.spec import Backend, ClusterSpec
@@ -16,7 +16,7 @@ def load(tmp_path):
     def read(keys, more="", name="b"):
         first = "a: {cloud: azure, region: westeurope, network: 10.1.0.0/16, zones: [1, 2]}"
         (tmp_path / "mesh.yaml").write_text(f"datacenters:\n  {first}\n  {name}: {{{keys}}}\n{more}")
-        return build.load_file(tmp_path / "mesh.yaml")
+        return mesh_file.load_file(tmp_path / "mesh.yaml")
 
     return read
 

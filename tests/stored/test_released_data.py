@@ -19,8 +19,8 @@ from meshkit.lab import cluster_registry
 from meshkit.mesh.federation import markers, runner, shared_state
 from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.mesh.federation.state.state_directory import State, root
-from meshkit.mesh.federation.state.state_files import UNSTORED_CONSUL
+from meshkit.mesh.federation.state_directory import State, root
+from meshkit.mesh.federation.state_files import UNSTORED_CONSUL
 from meshkit.probes.control import agent_program, schedule_release, scheduled_results
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config, agent_schedule

@@ -13,7 +13,7 @@ from linux_only import needs_linux
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import FUTURE_CERTS
-from meshkit.mesh.federation.state.state_directory import root
+from meshkit.mesh.federation.state_directory import root
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Records
 from released import COMMITS, extract

@@ -14,7 +14,7 @@ from fakes.proxies import FakeProxies
 from linux_only import needs_linux
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation.state.state_directory import root
+from meshkit.mesh.federation.state_directory import root
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY
 from released import COMMITS, extract
 

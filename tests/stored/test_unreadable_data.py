@@ -19,9 +19,9 @@ from meshkit.base.files import formats
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import cluster_registry
 from meshkit.mesh.federation import runner, shared_state
-from meshkit.mesh.federation.desired import discover
+from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 from meshkit.probes.control import schedule_release
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config
@@ -174,7 +174,7 @@ def test_newer_object_is_not_overwritten(mesh: FakeFederation, cluster: str, ref
 def test_search_names_newer_federation(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].patch(Ref("ConfigMap", "meshkit-federation", "consul"), NEWER)
     with pytest.raises(formats.NewerVersionError):
-        discover.search(mesh.clusters.__getitem__, ["aks"], "consul", "")
+        federation_lookup.search(mesh.clusters.__getitem__, ["aks"], "consul", "")
 
 
 @pytest.mark.parametrize(

@@ -17,15 +17,14 @@ from meshkit.clusters import deletion_plans
 from meshkit.lab import cluster_registry, kubeconfig, lab
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.consul_names import MESH_SELECTOR, probe_service
-from meshkit.mesh.federation import mesh_request
+from meshkit.mesh.federation import mesh_request, user_intentions
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import merge
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired import settings_merge
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.mesh_request import Pair
-from meshkit.mesh.federation.mesh_yaml import build
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.state_directory import State
 from meshkit.probes.control import schedule_release
 from meshkit.probes.specs import probes_file
 
@@ -60,12 +59,14 @@ def _check_clusters(names: Sequence[str]) -> None:
         kubeconfig.check_conflict(name, hint=others)
 
 
-def _describe(names: Sequence[str]) -> build.MeshFile:
+def _describe(names: Sequence[str]) -> mesh_file.MeshFile:
     """Return the demo's mesh.yaml."""
     datacenters = {name: {"cloud": "lab"} for name in names}
-    described = build.from_data({"federation": FEDERATION, "datacenters": datacenters, "applications": [build.DIGITS]})
+    described = mesh_file.from_data(
+        {"federation": FEDERATION, "datacenters": datacenters, "applications": [mesh_file.DIGITS]}
+    )
     if stored := State(FEDERATION).identity():  # keep the primary, and the settings that the user has tried since
-        return replace(described, federation=merge.resolve(described.federation, stored.federation, {}))
+        return replace(described, federation=settings_merge.resolve(described.federation, stored.federation, {}))
     return described
 
 
@@ -95,7 +96,7 @@ def _skip_questions(caller: Caller) -> Caller:
 def _request(context: Context, pair: Pair) -> str:
     """Allow requests between the probes of two datacenters, wait until one succeeds and return the line to print."""
     source, target = (probe_service(dc.name) for dc in pair)
-    service_intentions.write(context, Intention(source, target, "allow"))
+    user_intentions.write(context, Intention(source, target, "allow"))
     context.wait(
         "request",
         f"{source} to {target}",

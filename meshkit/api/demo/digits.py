@@ -27,11 +27,11 @@ from meshkit.deploy import helm_releases
 from meshkit.mesh.consul import pod_placement
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.components import Workload
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.datacenter_values import get_probe_images
-from meshkit.mesh.federation.install import charts
-from meshkit.mesh.federation.install.workloads import wait_until_ready
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.install.mesh_workloads import wait_until_ready
+from meshkit.mesh.federation.mesh_components import Workload
 from meshkit.services.expose import desired_exposures
 from meshkit.services.expose.pod.proxy_names import PROXY
 from meshkit.services.expose.traffic_rules import Steering
@@ -216,7 +216,7 @@ def _install_releases(context: Context, dc: Datacenter, releases: Mapping[str, M
     context = context.limit_to(here)
     changes = []
     for name, values in releases.items():
-        wanted = helm_releases.ReleaseSpec(name, charts.get_digits_chart(), {**common, **values})
+        wanted = helm_releases.ReleaseSpec(name, mesh_releases.get_digits_chart(), {**common, **values})
         change = helm_releases.find_change(context, here, wanted)
         found = context.kube[dc.name].get(Ref("Deployment", name, NAMESPACE))
         if change or not found or kubernetes.get_value(found, "spec.replicas") == 0:  # as after a test of the failover

@@ -21,7 +21,7 @@ from pathlib import Path
 from meshkit.api.demo import digits
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Kube
-from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation import state_directory
 
 MODULE = "meshkit.api.demo.page_server"
 PROCESS = re.compile(r"meshkit\.(api\.demo\.page_server|demo\.page_server|cli\.demo_page)")

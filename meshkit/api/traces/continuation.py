@@ -25,7 +25,7 @@ from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.desired import federation_lookup
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class Continuation:
         if self.options.via == "objects":
             return self._stop(near, service, "--via objects sends no requests")
         try:
-            with self._connect(lookup.find_common([service.context], "")) as context:
+            with self._connect(federation_lookup.find_common([service.context], "")) as context:
                 return self._trace_exposure(context, near, service)
         except exports.UnusableExportError as error:
             if not _can_be_missing(near):
@@ -57,7 +57,7 @@ class Continuation:
     def follow_lost(self, near: Diagnosis, candidates: Sequence[PathService]) -> Diagnosis:
         """Continue if the federation exposes an unknown name, although its namespace has lost Service and proxies."""
         with suppress(MeshkitError):  # most unknown names have nothing to do with a federation
-            if name := lookup.find_common([self.source.cluster], ""):
+            if name := federation_lookup.find_common([self.source.cluster], ""):
                 with self._connect(name) as context:
                     for service in candidates:
                         if find_imported(context.federation, service):
@@ -65,7 +65,9 @@ class Continuation:
         return near
 
     def _connect(self, name: str) -> AbstractContextManager[Context]:
-        return self.caller.connect(*lookup.FederationChoice(name).find_for_reading(self.caller, partial=True))
+        return self.caller.connect(
+            *federation_lookup.FederationChoice(name).find_for_reading(self.caller, partial=True)
+        )
 
     def _find_paths(self, context: Context, service: PathService) -> list[ExposedPath]:
         datacenter = next((dc.name for dc in context.clusters if dc.context == service.context), "")

@@ -28,7 +28,7 @@ from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 
 def is_carried(caller: Caller, federation: Federation, state: State, arguments: Arguments) -> bool:

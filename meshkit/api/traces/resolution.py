@@ -18,10 +18,9 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, TraceOptions
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import discover, lookup
-from meshkit.mesh.federation.desired.discover import IncompleteSearchError
-from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice, IncompleteSearchError
+from meshkit.mesh.federation.state_directory import State
 
 
 @contextmanager
@@ -105,7 +104,7 @@ def _find_federation(caller: Caller, choice: FederationChoice, arguments: Argume
     with suppress(UsageError):  # a datacenter can have another name than its context
         contexts.append(short_names.require_context(cluster))
     try:
-        if not contexts or lookup.find_common(contexts, choice.namespace):
+        if not contexts or federation_lookup.find_common(contexts, choice.namespace):
             return choice.find_for_reading(caller, partial=True)
     except MeshkitError as error:
         if not arguments.has_workload and denials.is_denial(error):
@@ -119,7 +118,9 @@ def _require_search(cluster: str, contexts: Sequence[str], choice: FederationCho
     """Raise the missing permission that hides whether the source means ``DATACENTER/NAMESPACE``."""
     if contexts or short_names.is_cluster(cluster):
         searched = contexts or [entry.name for entry in read_contexts()]
-        _, errors = discover.read_markers(clients.open_unasked, searched, choice.namespace or DEFAULT_NAMESPACE)
+        _, errors = federation_lookup.read_markers(
+            clients.open_unasked, searched, choice.namespace or DEFAULT_NAMESPACE
+        )
         with denials.explain():
             denials.raise_first(errors.values())
 

@@ -22,10 +22,10 @@ from meshkit.clusters.context_names import find_context
 from meshkit.diagnosis.trace.arguments.plain_forms import ShortName, check_namespace
 from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
-from meshkit.mesh.federation.desired import discover
-from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.state import state_directory
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation import state_directory
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
+from meshkit.mesh.federation.state_directory import State
 
 
 def expand(arguments: Arguments, contexts: Sequence[str], namespace: str) -> tuple[ObjectName, ObjectName | Target]:
@@ -146,7 +146,7 @@ def _has_federation(contexts: Sequence[str], choice: FederationChoice, datacente
     """Return whether the federation in these clusters (default: all) has one of these datacenters."""
     searched = list(dict.fromkeys(contexts)) or [entry.name for entry in read_contexts()]
     with suppress(MeshkitError):
-        found = discover.search(
+        found = federation_lookup.search(
             clients.open_unasked, searched, namespace=choice.namespace or DEFAULT_NAMESPACE, name="", federation_id=""
         )
         return bool(found and datacenters & {dc.name for dc in found.federation.datacenters})

@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOpt
 from meshkit.diagnosis.trace.plain.collect.pod_target import read_pod_target
 from meshkit.diagnosis.trace.plain.collect.tracer import Tracer
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
 
 def trace_any(  # noqa: PLR0913 - the options of the command

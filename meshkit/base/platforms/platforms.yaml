@@ -314,13 +314,13 @@ refusals:
 #   manager          the field manager that must have applied it
 #   feature          the key of a feature that the cluster must have
 #   object, field    where the setting is. The object is KIND/NAME, in kube-system unless it is cluster-scoped.
-#   format           corefile, stub-domains or servers, see meshkit/mesh/federation/dns/zone.py
+#   format           corefile, stub-domains or servers, see meshkit/mesh/federation/dns/dns_zones.py
 #   log              kubectl's arguments to read the DNS server's log, if it is not in kube-system
 #   limit            hint for clusters in which the setting fits but has no effect
 #   cloud_servers    name servers in a pod's resolv.conf that reveal such a cluster. meshkit only compares the text.
 #   cloud_reason, cloud_commands   why names don't resolve there, and the commands that fix it
 #   enable, disable  commands for users, if the setting can't be changed through the Kubernetes API.
-#                    meshkit/mesh/federation/dns/manual_commands.py fills the placeholders.
+#                    meshkit/mesh/federation/dns/dns_forwarding.py fills the placeholders.
 dns:
   # https://docs.redhat.com/en/documentation/openshift_container_platform/latest/html/networking_operators/dns-operator
   openshift:

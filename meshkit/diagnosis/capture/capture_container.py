@@ -25,9 +25,8 @@ from meshkit.clusters.programs import ephemeral_containers, pod_specs
 from meshkit.clusters.programs.pod_program import Program
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.mesh.consul.mesh_images import get_python_image
-from meshkit.mesh.federation import advertised_address
-from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.pod_rules import CONSUL_PODS
+from meshkit.mesh.federation import mesh_components
+from meshkit.mesh.federation.context import CONSUL_PODS, Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR
 
 MAX_PORTS = 8
@@ -120,7 +119,7 @@ def _find_remote_names(context: Context, here: Datacenter) -> dict[str, str]:
         if dc.name != here.name:
             try:
                 service = context.kube[dc.name].get(Ref("Service", GATEWAY_SERVICE, dc.namespace))
-                address = advertised_address.read(context.kube[dc.name], dc, service)
+                address = mesh_components.read_gateway_address(context.kube[dc.name], dc, service)
             except MeshkitError:
                 continue
             if address:

@@ -29,10 +29,9 @@ from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.collect import survey
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
-from meshkit.mesh.federation import anonymous_access, drift, observe, placement, server_volumes
+from meshkit.mesh.federation import drift, mesh_observation, slow_observations, state_directory
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state import unfinished
-from meshkit.mesh.federation.upgrade import route
+from meshkit.mesh.federation.upgrade import upgrade_route
 from meshkit.probes.control import agent_reader
 from meshkit.probes.node_control import collector_reader
 from meshkit.probes.nodes import node_report
@@ -110,7 +109,7 @@ def read_and_test(context: Context, *, deep: bool = False) -> Observation:
     """Return the observation of a federation, with the servers' answers to requests without a token."""
     observation: Observation
     observation, answers = call_together(
-        partial(read_federation, context, deep=deep), partial(anonymous_access.read_answers, context)
+        partial(read_federation, context, deep=deep), partial(slow_observations.read_anonymous_answers, context)
     )
     return replace(observation, answers=answers)
 
@@ -143,9 +142,11 @@ def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Obser
 
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
     """Return the state of one datacenter without its drift. Raise MeshkitError if its cluster can't be read."""
-    state = add_refusals(observe.read_datacenter(context, dc, neighbor), read_refusals(context, dc))
-    (placed,) = placement.add(context, [state], placement.read_nodes(context, [dc]))
-    return server_volumes.add(route.add_hint(context.federation, placed), server_volumes.read(context, dc))
+    state = add_refusals(mesh_observation.read_datacenter(context, dc, neighbor), read_refusals(context, dc))
+    (placed,) = slow_observations.add_placement(context, [state], slow_observations.read_nodes(context, [dc]))
+    return slow_observations.add_volumes(
+        upgrade_route.add_hint(context.federation, placed), slow_observations.read_volumes(context, dc)
+    )
 
 
 def read_plain_state(session: AnySession, cluster: Cluster) -> DatacenterState:
@@ -179,17 +180,19 @@ def has_schedule(session: AnySession, cluster: Cluster) -> bool:
 def _read_state(context: Context) -> FederationState:
     state: FederationState
     state, nodes, volumes = call_together(
-        partial(observe.observe, context, drift.create_finder(context)),
-        partial(placement.read_nodes, context, context.clusters),
-        partial(context.each, partial(server_volumes.read, context)),
+        partial(mesh_observation.observe, context, drift.create_finder(context)),
+        partial(slow_observations.read_nodes, context, context.clusters),
+        partial(context.each, partial(slow_observations.read_volumes, context)),
     )
-    placed = placement.add(context, [route.add_hint(context.federation, dc) for dc in state.datacenters], nodes)
+    placed = slow_observations.add_placement(
+        context, [upgrade_route.add_hint(context.federation, dc) for dc in state.datacenters], nodes
+    )
     return replace(
         state,
-        datacenters=tuple(server_volumes.add(dc, volumes[dc.name]) for dc in placed),
+        datacenters=tuple(slow_observations.add_volumes(dc, volumes[dc.name]) for dc in placed),
         damaged_files=tuple(str(context.state.path / name) for name in context.state.list_damaged_files()),
         ca_key=context.state.find_ca_key_fault(),
-        due_rotations=unfinished.find_due(context.state),
+        due_rotations=state_directory.find_due(context.state),
     )
 
 

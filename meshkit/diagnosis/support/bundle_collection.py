@@ -30,7 +30,7 @@ from meshkit.diagnosis.support.bundle_content import Bundle, File, Redactor, Una
 from meshkit.diagnosis.support.cluster_files import create_file
 from meshkit.mesh.consul.capabilities import API_GATEWAYS
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.server_versions import find_oldest_version
+from meshkit.mesh.federation.mesh_components import find_oldest_version
 from meshkit.probes.control import scheduled_results
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from meshkit.base.events import Message, Observer
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.state_directory import State
 
 Confirm = Callable[[str], None]
 """A function that asks a question, and raises an exception unless the answer is yes."""
@@ -33,6 +33,6 @@ class Caller:
         self, federation: Federation, state: State, *, all_of_them: bool = False
     ) -> AbstractContextManager[Context]:
         """Connect to a federation. Without ``all_of_them``, some of its kubeconfig contexts may be unusable."""
-        from meshkit.mesh.federation import connections  # noqa: PLC0415 - invalid input needs no libraries for clients
+        from meshkit.mesh.federation import consul_connections  # noqa: PLC0415 - invalid input needs no libraries for clients
 
-        return connections.connect(federation, state, self.observe, self.timeout_s, all_of_them=all_of_them)
+        return consul_connections.connect(federation, state, self.observe, self.timeout_s, all_of_them=all_of_them)

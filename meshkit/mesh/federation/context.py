@@ -1,4 +1,11 @@
-"""Add a federation's desired state, its state directory and Consul clients to a session."""
+"""Define the ``Context`` that all procedures of a federation share.
+
+A context is a session whose clusters are the datacenters. It adds the desired state, the state directory and clients
+for Consul. It is frozen, so a procedure that needs fewer datacenters or another timeout works with a copy.
+
+Its waits watch the pods that they depend on. ``ConsulPodRules`` tells them which failures of Consul's pods are
+normal, and which settings fix the others.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +15,72 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.model.exposure import Place
+from meshkit.base.kubernetes import get_labels
+from meshkit.base.model.exposure import PROXY_LABELS, Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.client_protocols import Consul
+from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.node_states import NodeStates
 from meshkit.clusters.pod_problems import PodRules
 from meshkit.clusters.session import Session
-from meshkit.mesh.federation.pod_rules import CONSUL_PODS, is_mesh_pod
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.consul.consul_names import INJECTOR
+from meshkit.mesh.federation.state_directory import State
+from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_RELEASE
+
+PROXY_SELECTOR = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
+MESH_PODS = (
+    *({"app": "consul", "component": name} for name in ("server", "mesh-gateway", "connect-injector")),
+    {"app": "mesh-probe", "release": PROBE_RELEASE},
+    PROXY_LABELS,
+)
+"""The labels of the pods that commands connect to or wait for."""
+
+MEMORY_VALUES = {
+    ("server", "consul"): "values.server",
+    ("mesh-gateway", "mesh-gateway"): "values.meshGateway",
+    ("connect-injector", "sidecar-injector"): "values.connectInject",
+    ("webhook-cert-manager", "webhook-cert-manager"): "values.webhookCertManager",
+    ("server-acl-init", "server-acl-init-job"): "values.global.acls",
+    ("mesh-probe", "echo"): "probe",
+    ("mesh-probe", "sidecar"): "probe",
+    ("mesh-probe", AGENT_CONTAINER): "probe.agent",
+    ("mesh-keeper", "keeper"): "probe.keeper",
+}
+"""The keys in mesh.yaml that contain the resources of a container, by its pod's component or app, and its name."""
+
+
+class ConsulPodRules(PodRules):
+    """The rules for the pods of a federation."""
+
+    optional_containers = (AGENT_CONTAINER,)
+    pull_secrets = "global.imagePullSecrets"
+    other_registry = "another registry with --image-registry"
+
+    def is_replaced(self, pod: Manifest) -> bool:
+        """Return False for the official chart's Jobs, whose pods fail whenever a container crashes."""
+        labels = pod["metadata"].get("labels") or {}
+        return not (labels.get("app") == "consul" and "job-name" in labels)
+
+    def is_expected(self, pod: str, event: Manifest) -> bool:
+        """Return True for the official chart's injector while it waits for a Secret that another pod creates."""
+        return event.get("reason") == "FailedMount" and pod.startswith(INJECTOR)
+
+    def create_memory_hint(self, pod: Manifest, container: str) -> str:
+        """Return a hint with the container's key in mesh.yaml."""
+        labels = pod["metadata"].get("labels") or {}
+        if key := MEMORY_VALUES.get((labels.get("component", labels.get("app", "")), container)):
+            return (
+                f"raise {key}.resources.limits.memory in mesh.yaml, then apply the file: meshkit federate -f mesh.yaml"
+            )
+        return super().create_memory_hint(pod, container)
+
+
+CONSUL_PODS = ConsulPodRules()
+
+
+def is_mesh_pod(pod: Manifest) -> bool:
+    """Return whether a pod is a Consul server, a mesh gateway, an injector, a mesh probe or a proxy of an exposure."""
+    return any(labels.items() <= get_labels(pod).items() for labels in MESH_PODS)
 
 
 @dataclass(frozen=True, kw_only=True)

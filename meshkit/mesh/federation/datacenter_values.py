@@ -9,7 +9,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul import common_values, gateway_service, mesh_images, pod_placement
 from meshkit.mesh.consul.common_values import Values, refer_to_token, upstream_ports
 from meshkit.mesh.consul.consul_names import CA, CONSUL_RELEASE, probe_service
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 
 SCHEDULE_IMAGES = ("imagePython", "imagePullPolicy", "imagePullSecrets")
 """Helm values that the charts of the probe and its schedule have in common."""

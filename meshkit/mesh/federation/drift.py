@@ -13,9 +13,9 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import collect_together
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import forwarding_state
-from meshkit.mesh.federation.install import deleted_objects, releases
-from meshkit.mesh.federation.steps import gateways, trust
+from meshkit.mesh.federation.dns import dns_configuration
+from meshkit.mesh.federation.install import mesh_releases, release_objects
+from meshkit.mesh.federation.steps import gateway_step, trust_step
 
 
 def list_differences(context: Context, datacenter: Datacenter) -> tuple[str, ...]:
@@ -31,7 +31,7 @@ def create_finder(context: Context) -> Callable[[Datacenter], tuple[str, ...]]:
     def read_addresses() -> Mapping[str, str]:
         """Return the gateways' addresses by datacenter, or an empty mapping if an address is unknown."""
         try:
-            return releases.get_gateway_addresses(context) or {}
+            return mesh_releases.get_gateway_addresses(context) or {}
         except MeshkitError as error:
             denials.raise_first([error])
         return {}
@@ -55,38 +55,38 @@ def _find_changes(
     if context.state.identity() and context.state.ca_certificate():
         calls.append(partial(_find_trust_changes, context, datacenter))
         calls.append(partial(_find_release_changes, context, datacenter, get_addresses))
-        calls.append(partial(deleted_objects.find_hidden_damage, context, datacenter))
+        calls.append(partial(release_objects.find_hidden_damage, context, datacenter))
     elif datacenter.primary:  # raise the reason if that is a missing permission
         shared_state.read(context.kube[datacenter.name], datacenter.namespace)
     return collect_together(*calls)
 
 
 def _find_dns_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
-    if forwarding_state.is_enabled(context, datacenter) and (
-        change := forwarding_state.find_change(context, datacenter)
+    if dns_configuration.is_forwarding_enabled(context, datacenter) and (
+        change := dns_configuration.find_change(context, datacenter)
     ):
         yield change
 
 
 def _find_trust_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
-    return trust.find_changes(context, datacenter, context.kube[datacenter.name].clock())
+    return trust_step.find_changes(context, datacenter, context.kube[datacenter.name].clock())
 
 
 def _find_release_changes(
     context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
 ) -> Iterator[Change]:
-    gateway = gateways.find_change(context, datacenter)
+    gateway = gateway_step.find_change(context, datacenter)
     if gateway:
         yield gateway
         return
     addresses = get_addresses()
     if addresses:
         for wanted in (
-            releases.create_consul_spec(context, datacenter, addresses),
-            releases.create_probe_spec(context, datacenter),
+            mesh_releases.create_consul_spec(context, datacenter, addresses),
+            mesh_releases.create_probe_spec(context, datacenter),
         ):
             try:
-                difference = releases.find_change(context, datacenter, wanted)
+                difference = mesh_releases.find_change(context, datacenter, wanted)
             except NotFoundError as error:
                 difference = Change("verify", f"Helm release {wanted.name}", datacenter.name, error.message)
             if difference:

@@ -18,8 +18,7 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.node_states import list_lost_nodes
 from meshkit.mesh.consul.consul_names import MESH_SELECTOR, SERVER_SELECTOR
-from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.pod_rules import PROXY_SELECTOR
+from meshkit.mesh.federation.context import PROXY_SELECTOR, Context
 
 READ_S = 10.0
 CHECK_S = 10.0

@@ -10,8 +10,8 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import server_rules
-from meshkit.mesh.federation import manifests
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation import mesh_manifests
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 
 NAME = "meshkit-consul-clients"
@@ -31,7 +31,7 @@ def create_manifest(federation: Federation, datacenter: Datacenter) -> Manifest 
         "policyTypes": ["Ingress"],
         "ingress": [*rules, *server_rules.create_for_proxies(namespaces)],
     }
-    policy = manifests.create_object("NetworkPolicy", NAME, datacenter)
+    policy = mesh_manifests.create_object("NetworkPolicy", NAME, datacenter)
     policy["metadata"]["annotations"] = dict(CREATE_ONLY)
     return policy | {"apiVersion": "networking.k8s.io/v1", "spec": spec}
 

@@ -16,14 +16,14 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import failover_entries
 from meshkit.mesh.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
-from meshkit.mesh.federation import compare_and_set, primary_guards
-from meshkit.mesh.federation.charts.choice import get_chart
-from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
-from meshkit.mesh.federation.config_entries import stores
+from meshkit.mesh.federation import entry_store, federation_lock
+from meshkit.mesh.federation.charts import chart_choice
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.mesh.federation.entry_store import ConfigEntryStore
+from meshkit.mesh.federation.mesh_components import find_oldest_version
 from meshkit.mesh.federation.probe_targets import latency
 from meshkit.mesh.federation.probe_targets.mesh_discovery import create_calls, create_catalog_calls
-from meshkit.mesh.federation.server_versions import find_oldest_version
 from meshkit.probes.control import recorded_changes
 
 TASK = "failover"
@@ -89,7 +89,7 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
 
     Raise MeshkitError if another program configured failover or a redirect for the service.
     """
-    entries = stores.create_store(context)
+    entries = chart_choice.create_entry_store(context)
     service = wanted.service
     managed = _read_services(entries)
     _check_resolver(entries, service, is_managed=service in managed)
@@ -105,11 +105,11 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
         return entry if is_current else failover_entries.with_targets(entry, service, wanted.datacenters)
 
     if dry_run:
-        is_new = compare_and_set.would_rewrite(entries, add_service, GLOBAL, kind=PROXY_DEFAULTS)
-        return is_new or compare_and_set.would_rewrite(entries, set_targets, service, kind=RESOLVER)
-    with primary_guards.change_without_lock(context):
-        changed = compare_and_set.rewrite(entries, add_service, [GLOBAL], kind=PROXY_DEFAULTS)
-        changed = compare_and_set.rewrite(entries, set_targets, [service], kind=RESOLVER) or changed
+        is_new = entry_store.would_rewrite(entries, add_service, GLOBAL, kind=PROXY_DEFAULTS)
+        return is_new or entry_store.would_rewrite(entries, set_targets, service, kind=RESOLVER)
+    with federation_lock.change_without_lock(context):
+        changed = entry_store.rewrite(entries, add_service, [GLOBAL], kind=PROXY_DEFAULTS)
+        changed = entry_store.rewrite(entries, set_targets, [service], kind=RESOLVER) or changed
     if changed:
         recorded_changes.record_command(context, f"failover set {service}")
     _wait_for_replication(context, service, wanted)
@@ -118,7 +118,7 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
 
 def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
     """Remove the failover settings that meshkit wrote for a service. Return False if there are none."""
-    entries = stores.create_store(context)
+    entries = chart_choice.create_entry_store(context)
     if service not in _read_services(entries):
         return False
     if dry_run:
@@ -136,9 +136,9 @@ def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
     def remove_targets(_: str, entry: Manifest | None) -> Manifest | None:
         return failover_entries.without_targets(entry) if entry and failover_entries.get_targets(entry) else entry
 
-    with primary_guards.change_without_lock(context):
-        compare_and_set.rewrite(entries, remove_targets, [service], kind=RESOLVER)
-        compare_and_set.rewrite(entries, remove_service, [GLOBAL], kind=PROXY_DEFAULTS)
+    with federation_lock.change_without_lock(context):
+        entry_store.rewrite(entries, remove_targets, [service], kind=RESOLVER)
+        entry_store.rewrite(entries, remove_service, [GLOBAL], kind=PROXY_DEFAULTS)
     recorded_changes.record_command(context, f"failover delete {service}")
     _wait_for_replication(context, service, None)
     return True

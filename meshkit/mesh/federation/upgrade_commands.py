@@ -7,7 +7,7 @@ import shlex
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.base.model.federation import DEFAULT_FEDERATION, Federation
 from meshkit.mesh.consul import versions
-from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation import state_directory
 
 
 def format_command(federation: Federation, target: UpgradeTarget) -> str:

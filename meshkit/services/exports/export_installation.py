@@ -37,7 +37,7 @@ from meshkit.clusters.procedures import Step
 from meshkit.clusters.programs.pod_program import Program
 from meshkit.clusters.protected_objects import CRD, is_managed
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import obstacles
+from meshkit.mesh.federation.dns import dns_forwarding
 from meshkit.services.exports import export_objects, export_reader, export_removal, export_zones
 from meshkit.services.exports.export_objects import COMPONENT, DNS_SERVER, GROUP, VERSIONS, get_ref
 from meshkit.services.exports.pod import import_writer
@@ -252,9 +252,9 @@ def _verify(context: Context, dc: Datacenter) -> SharedExposure:
     if context.federation.zone != NONE:
         found = export_zones.read(context, dc, context.federation.zone)
         call = partial(_call, context, place, own)
-        obstacles.check(context, VERIFICATION_TASK, dc, found, call)
+        dns_forwarding.check_obstacles(context, VERIFICATION_TASK, dc, found, call)
         if call() and not export_zones.report_commands(context, dc, found, enabled=True):
-            context.wait(VERIFICATION_TASK, dc.name, call, hint=obstacles.create_timeout_hint(dc, found))
+            context.wait(VERIFICATION_TASK, dc.name, call, hint=dns_forwarding.create_timeout_hint(dc, found))
     return replace(own, callers=(place,)).with_listeners(export_reader.read_state(context, dc).listeners.by_key)
 
 

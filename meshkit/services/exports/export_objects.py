@@ -26,7 +26,7 @@ from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.protected_objects import CRD
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation import datacenter_values
-from meshkit.mesh.federation.dns.zone import EXPORTS_PORT, EXPORTS_SERVER, EXPORTS_TTL_S
+from meshkit.mesh.federation.dns.dns_zones import EXPORTS_PORT, EXPORTS_SERVER, EXPORTS_TTL_S
 from meshkit.services.exports.pod.export_documents import PEERS
 from meshkit.services.expose.planning.site_configs import CONTROLLER_SETTINGS, create_digest
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SERVICE_LABEL

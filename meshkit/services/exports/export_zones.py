@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import configuration, manual_commands, obstacles
-from meshkit.mesh.federation.dns.configuration import Configuration
-from meshkit.mesh.federation.dns.zone import EXPORT_ZONES
+from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
+from meshkit.mesh.federation.dns.dns_configuration import Configuration
+from meshkit.mesh.federation.dns.dns_zones import EXPORT_ZONES
 
 
 def read(context: Context, dc: Datacenter, domain: str) -> Configuration:
     """Return the DNS server's setting for one of the zones."""
-    return configuration.read(context.kube[dc.name], dc, EXPORT_ZONES[domain])
+    return dns_configuration.read(context.kube[dc.name], dc, EXPORT_ZONES[domain])
 
 
 def find_outdated(context: Context, dc: Datacenter, wanted: str) -> Iterator[Configuration]:
@@ -30,16 +30,16 @@ def forward(context: Context, dc: Datacenter, wanted: str) -> None:
     for found in find_outdated(context, dc, wanted):
         is_wanted = found.zone.domain == wanted
         if is_wanted and not found.setting.enable:
-            obstacles.add_entry(context, dc, found)
+            dns_forwarding.add_entry(context, dc, found)
         elif not found.setting.enable:
-            configuration.write(context.kube[dc.name], dc, enabled=False, zone=found.zone)
+            dns_configuration.write(context.kube[dc.name], dc, enabled=False, zone=found.zone)
         elif not is_wanted:
             report_commands(context, dc, found, enabled=False)
 
 
 def report_commands(context: Context, dc: Datacenter, found: Configuration, *, enabled: bool) -> bool:
     """Show the commands for a DNS server that meshkit can't configure. Return whether there are any."""
-    commands = manual_commands.create_commands(context, dc, found, enabled=enabled)
+    commands = dns_forwarding.create_commands(context, dc, found, enabled=enabled)
     if commands:
         aim = "resolve" if enabled else "stop forwarding"
         context.observe(Note(f"to {aim} names under {found.zone.domain}, run these commands:\n{commands}", dc.name))

@@ -16,8 +16,8 @@ from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.consul.consul_names import CA
 from meshkit.mesh.federation import server_policy
-from meshkit.mesh.federation.desired import discover
-from meshkit.mesh.federation.manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.mesh_manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET
 from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.expose.pod.proxy_names import RULES
 
@@ -109,7 +109,7 @@ def _is_denial(error: MeshkitError) -> bool:
 def _find_closed_contexts() -> list[str]:
     """Return the contexts that the search for a federation skips because of a missing permission."""
     contexts = [each.name for each in read_contexts(strict=True)]
-    _, errors = discover.read_markers(clients.open_unasked, contexts, DEFAULT_NAMESPACE)
+    _, errors = federation_lookup.read_markers(clients.open_unasked, contexts, DEFAULT_NAMESPACE)
     return sorted(name for name, error in errors.items() if _is_denial(error))
 
 

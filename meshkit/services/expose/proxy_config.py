@@ -20,9 +20,9 @@ from meshkit.base.model.exposure import SHARED_NAMESPACE, Exposure, Place, Proxy
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_files import DAMAGE
+from meshkit.mesh.federation.state_files import DAMAGE
 from meshkit.services.expose.planning import caller_rules, site_configs
 from meshkit.services.expose.planning.site_configs import ENDPOINT_RANGES, POLICY_ENTRIES, ControllerSettings, Site
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY

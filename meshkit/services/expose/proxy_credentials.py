@@ -27,12 +27,12 @@ from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.consul_names import CA
-from meshkit.mesh.federation import compare_and_set, shared_state
-from meshkit.mesh.federation.config_entries import stores
+from meshkit.mesh.federation import entry_store, shared_state
+from meshkit.mesh.federation.charts import chart_choice
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import mesh_ca
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.steps.settings import create_accessor
+from meshkit.mesh.federation.steps.settings_step import create_accessor
 from meshkit.services.expose import proxy_namespaces, proxy_status
 from meshkit.services.expose.planning.exposure_objects import create_object, is_current, is_own
 from meshkit.services.expose.planning.site_configs import PREFIX, get_identity
@@ -117,9 +117,9 @@ def write_intentions(context: Context) -> None:
             entry = entry and config_entries.without_intention(entry, source)
         return entry
 
-    store = stores.create_store(context)
+    store = chart_choice.create_entry_store(context)
     existing = (name for name in store.read(config_entries.INTENTIONS) if name.startswith(PREFIX))
-    compare_and_set.rewrite(store, change, sorted({*wanted, *existing}))
+    entry_store.rewrite(store, change, sorted({*wanted, *existing}))
 
 
 def _renew(context: Context) -> None:

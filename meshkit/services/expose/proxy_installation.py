@@ -27,7 +27,7 @@ from meshkit.clusters.protected_objects import is_own_secret
 from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.server_versions import find_oldest_version
+from meshkit.mesh.federation.mesh_components import find_oldest_version
 from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.expose import (
     proxy_admission,

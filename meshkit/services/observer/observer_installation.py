@@ -22,7 +22,7 @@ from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.steps.settings import create_accessor
+from meshkit.mesh.federation.steps.settings_step import create_accessor
 from meshkit.services.exports.export_installation import MIN_VERSION, find_outdated
 from meshkit.services.exports.export_objects import create_object, get_ref
 from meshkit.services.exports.export_removal import delete_objects

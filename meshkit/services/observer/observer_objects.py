@@ -19,7 +19,7 @@ from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.pod_program import RUNTIME, Program
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.federation import datacenter_values
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.exports.export_objects import DISCOVERY, GROUP, RBAC, allow, create_object
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES

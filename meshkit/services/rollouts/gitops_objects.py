@@ -9,8 +9,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.deploy.release import Release
-from meshkit.mesh.federation.gitops import argocd, flux
-from meshkit.mesh.federation.gitops.rendering import RenderedRelease, Repository
+from meshkit.mesh.federation import gitops_files
+from meshkit.mesh.federation.gitops_rendering import RenderedRelease, Repository
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 Releases = Sequence[tuple[Release, RenderedRelease]]
@@ -30,14 +30,14 @@ def create_for_flux(chosen: Releases, repository: Repository) -> Iterator[Manife
     """
     names = _create_names(chosen, reserved=(PROBE_RELEASE,))
     for release, rendered in chosen:
-        source = flux.create_source(names[release.name], rendered.source, repository)
+        source = gitops_files.create_flux_source(names[release.name], rendered.source, repository)
         if rendered.source.local:
             source["spec"]["ignore"] = ONLY_GIT_FOLDER
         yield source
-        found = flux.create_release(rendered, release.namespace, repository, names[release.name])
+        found = gitops_files.create_flux_release(rendered, release.namespace, repository, names[release.name])
         found["metadata"]["name"] = names[release.name]
         found["spec"] |= {
-            "install": {"createNamespace": True, "remediation": flux.NO_REMEDIATION},
+            "install": {"createNamespace": True, "remediation": gitops_files.NO_REMEDIATION},
             "upgrade": {"remediation": {"retries": 0, "remediateLastFailure": True, "strategy": "rollback"}},
             "postRenderers": [{"kustomize": {"patches": [_create_keep_patch()]}}],
             "test": {"enable": release.helm_tests},
@@ -60,12 +60,12 @@ def create_for_argocd(chosen: Releases, repository: Repository) -> Iterator[Mani
     for number, (release, rendered) in enumerate(chosen):
         metadata = {
             "name": names[release.name],
-            "namespace": argocd.NAMESPACE,
+            "namespace": gitops_files.ARGOCD_NAMESPACE,
             "annotations": {"argocd.argoproj.io/sync-wave": str(number)},
         }
         spec = {
             "project": "default",
-            "source": argocd.create_source(rendered, repository),
+            "source": gitops_files.create_argocd_source(rendered, repository),
             "destination": {"name": "in-cluster", "namespace": release.namespace},
             "syncPolicy": {"automated": {"selfHeal": True, "prune": True}, "syncOptions": ["CreateNamespace=true"]},
         }

@@ -18,10 +18,9 @@ from meshkit.base.model.exposure import ExposeRequest
 from meshkit.base.model.federation_state import ServiceFailover
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import service_failover
+from meshkit.mesh.federation import service_failover, user_intentions
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.config_entries import service_intentions
-from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.services.expose import proxy_credentials, traffic_rules
 
 CREDENTIALS, NAMESPACE = Ref("Secret", "digits-mesh", "digits"), Ref("Namespace", "digits")
@@ -58,14 +57,14 @@ def install_old(world: FakeFederation) -> None:
     official = context.federation.official
     for dc, name in (("aks", digits.FRONTEND), ("aks", digits.BACKEND), ("eks", digits.BACKEND)):
         context.kube[dc].apply(kubernetes.create_namespace("digits"))
-        context.helm(dc).install(name, "digits", charts.get_digits_chart(), {"inject": official}, "meshkit demo")
+        context.helm(dc).install(name, "digits", mesh_releases.get_digits_chart(), {"inject": official}, "meshkit demo")
     if not official:
         accessor = uuid.uuid5(uuid.NAMESPACE_URL, f"meshkit:{context.state.identity().id}:digits")
         context.consul("aks").write_token(OLD_TOKEN, str(accessor), {"Description": "meshkit: digits"})
         for cluster in world.clusters.values():
             metadata = {"name": CREDENTIALS.name, "namespace": "digits", "labels": kubernetes.MANAGED}
             cluster.put({"kind": "Secret", "metadata": metadata})
-    service_intentions.write(context, Intention(digits.FRONTEND, digits.BACKEND, "allow"))
+    user_intentions.write(context, Intention(digits.FRONTEND, digits.BACKEND, "allow"))
     service_failover.write(context, ServiceFailover(digits.BACKEND, ("eks", "aks")))
 
 

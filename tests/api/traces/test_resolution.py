@@ -13,7 +13,7 @@ from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.exposed.names import Origin
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
-from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
 ARN = "arn:aws:eks:eu-west-1:1:cluster/prod"
 

@@ -12,7 +12,7 @@ from fuzz.mutation import mutate
 from fuzz.targets import yaml_files
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.mesh_yaml import build, template
+from meshkit.mesh.federation.mesh_yaml import mesh_file, mesh_template
 from meshkit.probes.specs import probes_file
 
 GOOD = "datacenters:\n  aks: &aks {context: aks, servers: 3}\n  eks:\n    context: eks\n"
@@ -20,7 +20,7 @@ GOOD = "datacenters:\n  aks: &aks {context: aks, servers: 3}\n  eks:\n    contex
 
 def load(folder: Path, content: str | bytes) -> Federation:
     (folder / "mesh.yaml").write_bytes(content if isinstance(content, bytes) else content.encode())
-    return build.load(folder / "mesh.yaml")
+    return mesh_file.load(folder / "mesh.yaml")
 
 
 FORMS = {
@@ -76,7 +76,7 @@ def test_ambiguous_helm_values_get_notes(tmp_path: Path) -> None:
     lines = ("a: &a 1.20", "b: 0443", "c: no", "on: 1", "d: [*a, 1.5, True, '010', 7]")
     (tmp_path / "mesh.yaml").write_text(GOOD + "    values:\n" + "".join(f"      {line}\n" for line in lines))
     notes: list[str] = []
-    build.load(tmp_path / "mesh.yaml", note=notes.append)
+    mesh_file.load(tmp_path / "mesh.yaml", note=notes.append)
     assert [note.partition("mesh.yaml:")[2].removesuffix(". If it is text, put it in quotes") for note in notes] == [
         "6: datacenters.eks.values.a: Helm reads this value as a number",
         "7: datacenters.eks.values.b: Helm reads this value as an octal number",
@@ -103,7 +103,7 @@ def test_error_counts_too_many_probes(tmp_path: Path) -> None:
 
 def test_written_file_keeps_ambiguous_text(tmp_path: Path) -> None:
     federation = load(tmp_path, GOOD + "    values: {'y': ['n', '1e3', '0o17', '089', '<<'], '<<': 0644}\n")
-    assert load(tmp_path, template.dump(federation)).datacenters[1].values == federation.datacenters[1].values
+    assert load(tmp_path, mesh_template.dump(federation)).datacenters[1].values == federation.datacenters[1].values
 
 
 def test_mutated_files_are_read_or_refused() -> None:

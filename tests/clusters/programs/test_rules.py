@@ -29,7 +29,7 @@ from meshkit.diagnosis.connectivity import scratch_namespace
 from meshkit.diagnosis.trace.plain.collect import containers as trace_containers
 from meshkit.lab import images as lab_images
 from meshkit.mesh.federation import datacenter_values
-from meshkit.mesh.federation.charts.official import network_objects
+from meshkit.mesh.federation.charts.official import network_test
 from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.plain.plain_agents import TemporaryAgents
 from meshkit.services.exports import export_objects
@@ -141,8 +141,8 @@ def create_capture():
 
 def create_network_test():
     federation = officially(FEDERATION)
-    listener = network_objects.create_listener(federation, federation.primary)
-    return list_pods([listener, network_objects.create_client(federation, [("eks", "https://eks.example", "CA")])])
+    listener = network_test.create_listener(federation, federation.primary)
+    return list_pods([listener, network_test.create_client(federation, [("eks", "https://eks.example", "CA")])])
 
 
 def create_shutdown_delay():
@@ -181,8 +181,8 @@ BUILDERS = {
         "services/exports/export_objects.py",
         lambda: list_pods(list(export_objects.create_dns_server(FEDERATION, PRIMARY))),
     ),
-    "network test": ("mesh/federation/charts/official/network_objects.py", create_network_test),
-    "shutdown delay": ("mesh/federation/charts/official/values.py", create_shutdown_delay),
+    "network test": ("mesh/federation/charts/official/network_test.py", create_network_test),
+    "shutdown delay": ("mesh/federation/charts/official/official_values.py", create_shutdown_delay),
 }
 """The file that creates each kind of pod, and a function that returns these pods for a private mirror."""
 
@@ -324,8 +324,8 @@ def test_only_package_pods_writes_pod_specs():
     found = {name for name, text in read_sources("|".join(POD_FIELDS)).items() if writes_pod_field(text)}
     assert found == {
         "services/expose/proxy_admission.py",  # multiplies the proxies' containers for a dry run
-        "mesh/federation/install/releases.py",  # selects fields to compare
-        "mesh/federation/preflight/admission_objects.py",  # combines the charts' containers for a dry run
+        "mesh/federation/install/mesh_releases.py",  # selects fields to compare
+        "mesh/federation/preflight/admission_dry_runs.py",  # combines the charts' containers for a dry run
         "diagnosis/trace/plain/causes/repairs.py",  # prints a patch for the user's own workload
     }
     manifests = {each for each in SOURCE.rglob("*.yaml") if re.search(r"(?m)^\s*containers:", each.read_text())}

@@ -29,8 +29,8 @@ from meshkit.clusters.protected_objects import RESERVED_SECRETS
 from meshkit.clusters.session import AnySession, Session
 from meshkit.clusters.wrappers.write_guards import GuardedHelm, GuardedKube
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation import manifests
-from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation import mesh_manifests
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.services.expose.pod.proxy_names import PROXY
 
 CLUSTER = PlainCluster("aks", "aks-context", "shop")
@@ -68,7 +68,7 @@ def session(cluster: FakeCluster) -> AnySession:
 
 
 def install(session: AnySession) -> None:
-    session.helm("aks").install("web", "shop", charts.get_digits_chart(), {}, "test")
+    session.helm("aks").install("web", "shop", mesh_releases.get_digits_chart(), {}, "test")
 
 
 @pytest.mark.parametrize("ref", [CLAIM, SECRET, Ref("PersistentVolume", "disk"), Ref("Namespace", "empty")], ids=str)
@@ -144,7 +144,12 @@ def test_only_users_secrets_need_plan(
 
 def test_all_secrets_of_meshkit_are_reserved() -> None:
     shared = (consul_names.CA, consul_names.SERVER_CERT, consul_names.GOSSIP, *consul_names.TOKENS.values())
-    others = (PROXY, manifests.STATE_SECRET, manifests.CA_KEY_SECRET, *(each.name for each in manifests.CA_COPIES))
+    others = (
+        PROXY,
+        mesh_manifests.STATE_SECRET,
+        mesh_manifests.CA_KEY_SECRET,
+        *(each.name for each in mesh_manifests.CA_COPIES),
+    )
     assert [each for each in (*shared, *others) if not RESERVED_SECRETS.fullmatch(each)] == []
 
 

@@ -12,7 +12,7 @@ from unittest.mock import patch
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml import yaml_loader
 from meshkit.base.yaml.yaml_writer import dump_yaml
-from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.mesh_yaml import mesh_file
 from meshkit.probes.specs import probes_file
 
 MESH = """\
@@ -56,4 +56,4 @@ def read(data: bytes) -> None:
     json.dumps(found, allow_nan=False, ensure_ascii=False).encode()
     assert yaml_loader.load(dump_yaml(found).encode(), yaml_loader.Limits()) == found
     with patch.object(sys, "stdin", SimpleNamespace(buffer=io.BytesIO(data))), suppress(UsageError):
-        _ = probes_file.load("-", ["aks", "eks"]) if data.startswith(b"probes") else build.load("-")
+        _ = probes_file.load("-", ["aks", "eks"]) if data.startswith(b"probes") else mesh_file.load("-")

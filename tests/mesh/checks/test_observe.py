@@ -21,7 +21,7 @@ from meshkit.mesh.checks import health_check, link_checks
 from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import create_finder
-from meshkit.mesh.federation.observe import find_link_problem, observe
+from meshkit.mesh.federation.mesh_observation import find_link_problem, observe
 
 CALLS = 32
 """Number of calls to one cluster, including the calls that find drift."""

@@ -16,9 +16,9 @@ from meshkit.mesh.checks.federation_checks import CONVERGENCE, FEDERATION_CHECKS
 from meshkit.mesh.checks.server_checks import VULNERABLE
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.consul.mesh_images import list_envoys
-from meshkit.mesh.federation import observe, runner
-from meshkit.mesh.federation.rotation import other_tokens
-from meshkit.mesh.federation.state.unfinished import ORDER
+from meshkit.mesh.federation import mesh_observation, runner
+from meshkit.mesh.federation.rotation import token_rotation
+from meshkit.mesh.federation.state_directory import ROTATION_ORDER
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_federate_does_not_wait_for_the_check() -> None:
 
 
 def test_each_leak_has_a_rotation() -> None:
-    assert {*ORDER, other_tokens.TASK} >= versions.LEAKS
+    assert {*ROTATION_ORDER, token_rotation.OTHER_TOKENS} >= versions.LEAKS
 
 
 DAY = datetime(2026, 12, 31, tzinfo=UTC)
@@ -112,5 +112,5 @@ def test_images_are_read_from_pods() -> None:
     metadata = {"name": "old", "namespace": "consul", "labels": {"app": "mesh-probe"}}
     spec = {"containers": [{"name": "sidecar", "image": RELEASED}]}
     world.clusters["eks"].put({"kind": "Pod", "metadata": metadata, "spec": spec, "status": {}})
-    state = observe.observe(world.context())
+    state = mesh_observation.observe(world.context())
     assert [[envoy.version for envoy in dc.envoys] for dc in state.datacenters] == [[], ["1.36.4"]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshkit.mesh.consul import mesh_images
-from meshkit.mesh.federation.charts.official import chart_images
+from meshkit.mesh.federation.charts.official import official_values
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_explicit_variant_replaces_old_one() -> None:
 
 
 def test_follow_chart_keeps_variant() -> None:
-    found = chart_images.follow_chart({"global": {"imageK8S": "r/k8s:1.9.10-ubi"}}, "1.9.10", "1.9.11")
+    found = official_values.follow_chart({"global": {"imageK8S": "r/k8s:1.9.10-ubi"}}, "1.9.10", "1.9.11")
     assert found == {"global": {"imageK8S": "r/k8s:1.9.11-ubi"}}
 
 
@@ -45,6 +45,6 @@ def test_get_version_is_empty_for_digest() -> None:
 
 def test_follow_chart_updates_matching_tags() -> None:
     given = {"global": {"imageK8S": "r/k8s:1.9.7", "imageConsulDataplane": "r/dataplane:mine", "image": "r/c:1.22.7"}}
-    found = chart_images.follow_chart(given, "1.9.7", "1.9.11")["global"]
+    found = official_values.follow_chart(given, "1.9.7", "1.9.11")["global"]
     assert found == {"imageK8S": "r/k8s:1.9.11", "imageConsulDataplane": "r/dataplane:mine", "image": "r/c:1.22.7"}
-    assert chart_images.follow_chart({"server": {}}, "1.9.7", "1.9.11") == {"server": {}}
+    assert official_values.follow_chart({"server": {}}, "1.9.7", "1.9.11") == {"server": {}}

@@ -10,9 +10,9 @@ import pytest
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.consul.pod_placement import Placement, get_placement
-from meshkit.mesh.federation.charts.official.values import PLACED_PARTS
+from meshkit.mesh.federation.charts.official.official_values import PLACED_PARTS
 from meshkit.mesh.federation.datacenter_values import consul_values, schedule_values
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 TAINT = {"key": "pool", "value": "infra", "effect": "NoSchedule"}
 ADDRESSES = {"aks": "203.0.113.1", "eks": "203.0.113.2"}

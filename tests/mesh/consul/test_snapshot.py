@@ -7,7 +7,7 @@ import gzip
 import pytest
 
 from fakes import snapshots
-from meshkit.mesh.federation.backup.verification import is_complete
+from meshkit.mesh.federation.backup_archive import is_complete
 
 SNAPSHOT = snapshots.create(b"x" * 10_000)
 

@@ -24,7 +24,7 @@ from meshkit.lab import toolchain
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
-from meshkit.mesh.federation.install.upgrade_target import apply_target
+from meshkit.mesh.federation.upgrade.upgrade_plan import apply_target
 
 ROOT = Path(__file__).parents[3]
 ADDRESSES = {"aks": "192.0.2.1", "eks": "192.0.2.2"}

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from fakes.clock import START
-from meshkit.mesh.federation.certificates import Certificate, Kind
+from meshkit.mesh.federation.certificate_list import Certificate, Kind
 
 HOUR_S = 3600.0
 

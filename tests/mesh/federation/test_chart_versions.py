@@ -14,10 +14,10 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Note
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.datacenter_values import consul_values
-from meshkit.mesh.federation.desired import defaults, merge
-from meshkit.mesh.federation.install.upgrade_target import resolve_target
+from meshkit.mesh.federation.desired import default_settings, settings_merge
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.upgrade import plan
+from meshkit.mesh.federation.upgrade import upgrade_plan
+from meshkit.mesh.federation.upgrade.upgrade_plan import resolve_target
 
 DEFECTIVE = replace(officially(described()), chart_version="2.0.2", chart_path="")
 
@@ -26,8 +26,8 @@ def test_defective_chart_is_refused_with_next_version() -> None:
     world = FakeFederation()
     world.federation = officially(world.federation)
     for attempt in (
-        lambda: merge.resolve(DEFECTIVE, None, None),
-        lambda: merge.resolve(DEFECTIVE, world.federation, None),
+        lambda: settings_merge.resolve(DEFECTIVE, None, None),
+        lambda: settings_merge.resolve(DEFECTIVE, world.federation, None),
         lambda: resolve_target(world.context(), "", "2.0.2", ""),
         lambda: resolve_target(world.context(), "2.0.2", "", ""),
     ):
@@ -38,13 +38,13 @@ def test_defective_chart_is_refused_with_next_version() -> None:
 
 def test_federation_with_defective_chart_can_be_upgraded_and_removed(tmp_path: Path) -> None:
     world = FakeFederation()
-    world.federation = merge.resolve(DEFECTIVE, DEFECTIVE, None)
+    world.federation = settings_merge.resolve(DEFECTIVE, DEFECTIVE, None)
     repository = {version: official_chart(tmp_path, version, version) for version in ("2.0.2", "2.0.3")}
     for helm in world.wan.helms.values():
         helm.repository = dict(repository)
-    runner.run(defaults.resolve_defaults(world.context()))
+    runner.run(default_settings.resolve_defaults(world.context()))
     assert any(isinstance(each, Note) and "upgrade --chart-version 2.0.3" in each.text for each in world.events)
-    moves = plan.create_plan(world.context(), resolve_target(world.context(), "", "2.0.3", ""))
+    moves = upgrade_plan.create_plan(world.context(), resolve_target(world.context(), "", "2.0.3", ""))
     assert [(move.before.chart, move.target.chart) for move in moves] == [("2.0.2", "2.0.3")] * 2
     teardown.remove_datacenters(plans.for_removal(world.context()), world.federation.datacenters, lambda _: "")
     assert [helm.release("consul", "consul") for helm in world.wan.helms.values()] == [None, None]
@@ -57,7 +57,7 @@ def test_official_servers_request_enough_cpu_for_autopilot(theirs: dict[str, str
     values = {"server": {"resources": {"requests": theirs}}}
     named = officially(described(platform="gke", load_balancer="gcp", values=values))
     world.federation = named
-    stored = defaults.resolve_defaults(world.context()).federation
+    stored = default_settings.resolve_defaults(world.context()).federation
     rendered = [consul_values(stored, dc, {"aks": "a", "eks": "b"}) for dc in stored.datacenters]
     assert [each["server"]["resources"]["requests"] for each in rendered] == [theirs, {"cpu": wanted}]
-    assert merge.resolve(named, stored, None) == stored
+    assert settings_merge.resolve(named, stored, None) == stored

@@ -16,8 +16,8 @@ from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.cluster_features import read_features
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.steps import gateways, preflight, trust
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.steps import gateway_step, preflight_step, trust_step
 
 SERVICE = Ref("Service", "meshkit-mesh-gateway", "consul")
 AWS = "service.beta.kubernetes.io/aws-load-balancer"
@@ -35,7 +35,7 @@ def resolve(world: FakeFederation, **options: object) -> Datacenter:
     """Change the options of eks, resolve the defaults and return the datacenter."""
     aks, eks = world.federation.datacenters
     world.federation = replace(world.federation, datacenters=(aks, replace(eks, **options)))
-    world.federation = defaults.resolve_defaults(world.context()).federation
+    world.federation = default_settings.resolve_defaults(world.context()).federation
     return world.federation.datacenters[1]
 
 
@@ -84,13 +84,13 @@ def test_controller_is_assumed_without_permission_for_deployments(eks: FakeClust
 def test_only_new_services_get_class_of_auto_mode(world: FakeFederation, eks: FakeCluster) -> None:
     features.add(eks, "eks-auto-mode")
     assert resolve(world).load_balancer == "aws-auto-mode"
-    trust.act(world.context())
-    gateways.act(world.context())
+    trust_step.act(world.context())
+    gateway_step.act(world.context())
     found = eks.find(SERVICE)
     assert found
     assert found["spec"].pop("loadBalancerClass") == "eks.amazonaws.com/nlb"
     eks.put(found)
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_wrongly_stored_auto_mode_is_corrected(world: FakeFederation, eks: FakeCluster) -> None:
@@ -99,8 +99,8 @@ def test_wrongly_stored_auto_mode_is_corrected(world: FakeFederation, eks: FakeC
     aks, wrong = world.federation.datacenters
     wrong = replace(wrong, platform="eks", load_balancer="aws-auto-mode")
     world.federation = replace(world.federation, datacenters=(aks, wrong))
-    trust.act(world.context())
-    gateways.act(world.context())
+    trust_step.act(world.context())
+    gateway_step.act(world.context())
     before = eks.find(SERVICE)
     assert before
     del before["spec"]["loadBalancerClass"]
@@ -108,13 +108,13 @@ def test_wrongly_stored_auto_mode_is_corrected(world: FakeFederation, eks: FakeC
 
     assert resolve(world, gateway_port=8443).load_balancer == "aws-cloud-provider"
     assert any(isinstance(event, Note) and "aws-auto-mode" in event.text for event in world.events)
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     kept = eks.find(SERVICE)
     assert kept
     assert kept["metadata"]["annotations"] == before["metadata"]["annotations"]
 
     resolve(world, gateway_internal=True)
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     internal = eks.find(SERVICE)
     assert internal
     assert internal["metadata"]["annotations"][f"{AWS}-internal"] == "true"
@@ -134,9 +134,9 @@ def test_auto_mode_gets_command_for_its_storage_class(world: FakeFederation, eks
         eks.remove(Ref("StorageClass", found["metadata"]["name"]))
     resolve(world)
     with pytest.raises(MeshkitError, match="no default StorageClass") as raised:
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
 
     manifest, *command = shlex.split(raised.value.hint.partition(": echo ")[2])
     assert command == ["|", "kubectl", "--context", "eks", "create", "-f", "-"]
     assert eks.create(json.loads(manifest))["provisioner"] == "ebs.csi.eks.amazonaws.com"
-    assert {change.action for change in preflight.plan(world.context())} == {"verify"}
+    assert {change.action for change in preflight_step.plan(world.context())} == {"verify"}

@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul.common_values import upstream_ports
 from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 FEDERATION = from_arguments(["aks", "eks", "gke"], servers=3, gateways=2)
 ADDRESSES = {"aks": "203.0.113.1", "eks": "gateway.eks.example", "gke": "2001:db8::1"}

@@ -13,10 +13,9 @@ from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.federation_checks import FEDERATION_CHECKS
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.gitops import rendering
-from meshkit.mesh.federation.observe import observe
-from meshkit.mesh.federation.steps import verify
+from meshkit.mesh.federation import gitops_rendering, runner
+from meshkit.mesh.federation.mesh_observation import observe
+from meshkit.mesh.federation.steps import verify_step
 
 SERVICE = Ref("Service", "meshkit-mesh-gateway", "consul")
 AWS = "service.beta.kubernetes.io/aws-load-balancer"
@@ -39,7 +38,7 @@ def get_service(world: FakeFederation) -> Manifest:
 
 
 def render_annotations(world: FakeFederation, given: dict[str, str]) -> dict[str, str]:
-    objects = rendering.render_datacenters(world.context(), given)[1].objects
+    objects = gitops_rendering.render_datacenters(world.context(), given)[1].objects
     (service,) = (manifest for manifest in objects if manifest["metadata"]["name"] == SERVICE.name)
     return dict(service["metadata"]["annotations"])
 
@@ -166,4 +165,4 @@ def test_check_fails_for_public_address(
     assert run() == ("pass", "")
     make_internal(mesh, "azure")
     assert run() == ("fail" if detail else "pass", detail)
-    assert "public" not in verify.find_failed_check(mesh.context())
+    assert "public" not in verify_step.find_failed_check(mesh.context())

@@ -17,11 +17,10 @@ from meshkit.base.events import Finished
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.federation import lock, runner, shared_state, state_refresh
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import federation_lock, runner, shared_state, temporary_intentions
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import trust_step
 from meshkit.mesh.federation.upgrade import datacenter_upgrades
 
 LEASE = Ref("Lease", "meshkit", "consul")
@@ -36,7 +35,7 @@ def other(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: Path)
     with monkeypatch.context() as patched:
         patched.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
         state = State("mesh")
-    state_refresh.refresh(state, known, lambda dc: mesh.clusters[dc.context], dict)
+    shared_state.refresh(state, known, lambda dc: mesh.clusters[dc.context], dict)
     return mesh.context(state=state)
 
 
@@ -53,7 +52,7 @@ def test_lease_is_acquired_before_first_write_and_released(
     mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("USER", raising=False)  # as in cron jobs and containers
-    with lock.held(mesh.context()) as context:
+    with federation_lock.held(mesh.context()) as context:
         context.kube["eks"].get(LEASE)
         assert holder(mesh) == "no lease"
         write(context)
@@ -63,9 +62,9 @@ def test_lease_is_acquired_before_first_write_and_released(
 
 def test_second_run_on_same_machine_is_refused(mesh: FakeFederation) -> None:
     with (
-        lock.held(mesh.context()),
+        federation_lock.held(mesh.context()),
         pytest.raises(MeshkitError, match=r"another meshkit command is changing federation mesh \(process \d+\)"),
-        lock.held(mesh.context()),
+        federation_lock.held(mesh.context()),
     ):
         pass
 
@@ -79,31 +78,34 @@ def test_change_by_another_run_on_same_machine_is_kept(mesh: FakeFederation, cha
     else:
         mesh.state.remove()
     before = mesh.state.identity()
-    with pytest.raises(MeshkitError, match="another run changed the federation"), lock.held(context):
+    with pytest.raises(MeshkitError, match="another run changed the federation"), federation_lock.held(context):
         pass
     assert mesh.state.identity() == before
 
 
 def test_run_on_another_machine_is_refused(mesh: FakeFederation, other: Context) -> None:
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         write(first)
         with (
             pytest.raises(MeshkitError, match=r"\w+ has been changing federation mesh on machine ") as raised,
-            lock.held(other) as second,
+            federation_lock.held(other) as second,
         ):
             write(second)
         assert "2026-01-01 12:0" in raised.value.text
         assert "60 s" in raised.value.hint
         write(first)
-    with lock.held(other) as second:
+    with federation_lock.held(other) as second:
         write(second)
 
 
 def test_refused_run_does_not_save_its_settings(mesh: FakeFederation, other: Context) -> None:
     before = other.state.identity()
-    with lock.held(mesh.context()) as first, lock.held(replace(other, federation=described(gateways=2))) as second:
+    with (
+        federation_lock.held(mesh.context()) as first,
+        federation_lock.held(replace(other, federation=described(gateways=2))) as second,
+    ):
         write(first)
-        for change in (trust.act, shared_state.publish, datacenter_upgrades.check_health):
+        for change in (trust_step.act, shared_state.publish, datacenter_upgrades.check_health):
             with pytest.raises(MeshkitError, match="has been changing federation mesh") as raised:
                 change(second)
             assert raised.value.code == "federation_locked"
@@ -111,10 +113,10 @@ def test_refused_run_does_not_save_its_settings(mesh: FakeFederation, other: Con
 
 
 def test_expired_lease_is_taken_over_and_stops_the_old_run(mesh: FakeFederation, other: Context) -> None:
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         write(first)
         mesh.clock.advance(61)  # a suspended machine renews nothing
-        with lock.held(other) as second:
+        with federation_lock.held(other) as second:
             write(second)
             with pytest.raises(MeshkitError, match="has been changing federation mesh"):
                 write(first)
@@ -133,13 +135,16 @@ def test_lease_is_renewed_during_long_writes(
         found = mesh.clusters["aks"].find(LEASE)
         return str(found["spec"]["renewTime"]) if found else ""
 
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         write(first)
         before = read_renewal()
         mesh.clock.advance(50)
         wait_until(lambda: read_renewal() > before, 30, "the renewal", poll_s=0.01)
         mesh.clock.advance(50)
-        with pytest.raises(MeshkitError, match="has been changing federation mesh"), lock.held(other) as second:
+        with (
+            pytest.raises(MeshkitError, match="has been changing federation mesh"),
+            federation_lock.held(other) as second,
+        ):
             write(second)
 
 
@@ -158,11 +163,11 @@ def test_two_runs_at_the_same_moment_are_serialized(mesh: FakeFederation, other:
             return
         changed.append(event.changed)
         if any(changed):
-            with pytest.raises(MeshkitError) as refused, lock.held(with_gateways(other, 3)) as second:
+            with pytest.raises(MeshkitError) as refused, federation_lock.held(with_gateways(other, 3)) as second:
                 runner.run(second)
             refusals.append(refused.value.code)
 
-    with lock.held(replace(with_gateways(mesh.context(), 2), observe=start_second_run)) as first:
+    with federation_lock.held(replace(with_gateways(mesh.context(), 2), observe=start_second_run)) as first:
         runner.run(first)
 
     assert len(refusals) > 1
@@ -180,9 +185,12 @@ def test_run_does_not_rely_on_equal_intentions_of_another_run(mesh: FakeFederati
     assert owner == temporary_intentions.create_federate_owner(mesh.context())
     pairs = other.federation.pairs
 
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         temporary_intentions.allow(first, pairs, owner)
-        with pytest.raises(MeshkitError, match="has been changing federation mesh"), lock.held(other) as second:
+        with (
+            pytest.raises(MeshkitError, match="has been changing federation mesh"),
+            federation_lock.held(other) as second,
+        ):
             temporary_intentions.allow(second, pairs, owner)
 
 
@@ -190,9 +198,9 @@ def test_lease_goes_to_one_of_two_simultaneous_runs(
     mesh: FakeFederation, other: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Both runs see that the Lease is free, but only one of them can write it.
-    with lock.held(mesh.context()) as context:
+    with federation_lock.held(mesh.context()) as context:
         write(context)
-    first, second = lock.FederationLease(mesh.context()), lock.FederationLease(other)
+    first, second = federation_lock.FederationLease(mesh.context()), federation_lock.FederationLease(other)
     read_clock = FakeCluster.clock
 
     def interrupt(cluster: FakeCluster) -> datetime:
@@ -211,20 +219,23 @@ def test_install_changes_nothing_if_lease_was_lost_while_helm_read_the_release(
 ) -> None:
     def suspend(_: object) -> None:
         mesh.clock.advance(61)
-        with lock.held(other) as second:
+        with federation_lock.held(other) as second:
             write(second)
 
     mesh.wan.helms["eks"].begins = suspend
-    with lock.held(mesh.context()) as first, pytest.raises(MeshkitError, match="another run changed the federation"):
+    with (
+        federation_lock.held(mesh.context()) as first,
+        pytest.raises(MeshkitError, match="another run changed the federation"),
+    ):
         first.helm("eks").install(
             "consul", "consul", helm_releases.get_charts_directory() / "consul", {}, "meshkit two"
         )
 
 
 def test_all_apis_need_the_lease(mesh: FakeFederation, other: Context) -> None:
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         write(first)
-        with lock.held(plans.for_removal(other)) as second:
+        with federation_lock.held(plans.for_removal(other)) as second:
             for change in (
                 lambda: write(second),
                 lambda: second.helm("eks").uninstall("consul", "consul"),
@@ -237,21 +248,21 @@ def test_all_apis_need_the_lease(mesh: FakeFederation, other: Context) -> None:
 
 def test_expiry_does_not_depend_on_clocks_of_machines(mesh: FakeFederation, other: Context) -> None:
     mesh.clusters["aks"].skew_s = -3600
-    with lock.held(mesh.context()) as first:
+    with federation_lock.held(mesh.context()) as first:
         write(first)
-        with pytest.raises(MeshkitError, match="has been changing"), lock.held(other) as second:
+        with pytest.raises(MeshkitError, match="has been changing"), federation_lock.held(other) as second:
             write(second)
 
 
 def test_next_run_on_same_machine_takes_over_lease_of_killed_run(mesh: FakeFederation) -> None:
-    killed = lock.FederationLease(mesh.context())
+    killed = federation_lock.FederationLease(mesh.context())
     killed.require()
-    with lock.held(mesh.context()) as context:
+    with federation_lock.held(mesh.context()) as context:
         write(context)
 
 
 def test_run_goes_on_after_it_deleted_the_lease(mesh: FakeFederation) -> None:
-    with lock.held(mesh.context()) as context:
+    with federation_lock.held(mesh.context()) as context:
         write(context)
         context.kube["aks"].delete(LEASE)
         mesh.clock.advance(61)
@@ -260,9 +271,9 @@ def test_run_goes_on_after_it_deleted_the_lease(mesh: FakeFederation) -> None:
 
 
 def test_write_fails_if_desired_state_changed_after_it_was_read(mesh: FakeFederation, other: Context) -> None:
-    with lock.held(other) as second:
+    with federation_lock.held(other) as second:
         shared_state.publish(replace(second, federation=described(gateways=2)))
-    with lock.held(mesh.context()) as context:
+    with federation_lock.held(mesh.context()) as context:
         for _ in range(2):
             with pytest.raises(MeshkitError, match="another run changed the federation"):
                 write(context)
@@ -270,9 +281,9 @@ def test_write_fails_if_desired_state_changed_after_it_was_read(mesh: FakeFedera
 
 def test_primary_without_connection_allows_no_write(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.unreachable = True
-    with lock.held(mesh.context()) as context, pytest.raises(UnreachableError):
+    with federation_lock.held(mesh.context()) as context, pytest.raises(UnreachableError):
         write(context)
-    with lock.held(mesh.context(), with_lease=False) as context:
+    with federation_lock.held(mesh.context(), with_lease=False) as context:
         write(context)
 
 
@@ -282,21 +293,24 @@ def test_two_first_federations_end_with_one_ca(
 ) -> None:
     # The second run starts after the first one has created its CA, but before it has written to a cluster.
     first = world.context()
-    trust.create_credentials(first)
+    trust_step.create_credentials(first)
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
     world.federation = described(names)
     second = world.context()
-    with lock.held(second) as context:
+    with federation_lock.held(second) as context:
         runner.run(context)
-    with pytest.raises(MeshkitError, match="another run changed the federation"), lock.held(first) as context:
-        trust.act(context)
+    with (
+        pytest.raises(MeshkitError, match="another run changed the federation"),
+        federation_lock.held(first) as context,
+    ):
+        trust_step.act(context)
     local = first.state.identity()
     assert local
-    state_refresh.refresh(first.state, local, lambda dc: world.clusters[dc.context], dict)
+    shared_state.refresh(first.state, local, lambda dc: world.clusters[dc.context], dict)
     assert first.state.identity() == second.state.identity()
     assert first.state.ca_certificate() == second.state.ca_certificate()
     assert first.state.secrets() == second.state.secrets()
-    assert trust.plan(world.context(state=first.state)) == ()
+    assert trust_step.plan(world.context(state=first.state)) == ()
 
 
 def test_slower_first_run_is_told_who_holds_lease(
@@ -305,7 +319,10 @@ def test_slower_first_run_is_told_who_holds_lease(
     # Preflight alone would report a missing state directory, and suggest destroying the other operator's federation.
     slower = world.context()
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
-    with lock.held(world.context()) as faster:
-        trust.act(faster)
-        with pytest.raises(MeshkitError, match="has been changing federation mesh"), lock.held(slower) as context:
+    with federation_lock.held(world.context()) as faster:
+        trust_step.act(faster)
+        with (
+            pytest.raises(MeshkitError, match="has been changing federation mesh"),
+            federation_lock.held(slower) as context,
+        ):
             runner.run(context)

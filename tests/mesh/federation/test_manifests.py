@@ -6,10 +6,10 @@ import pytest
 
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.consul.consul_names import TOKENS
-from meshkit.mesh.federation import manifests
+from meshkit.mesh.federation import mesh_manifests
 from meshkit.mesh.federation.charts.light.chart import LIGHT
-from meshkit.mesh.federation.charts.official.chart import OFFICIAL
-from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
+from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
+from meshkit.mesh.federation.state_files import TOKEN_NAMES, FederationSecrets
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
 HELD = FederationSecrets(GossipKey.create(), {name: Token.create() for name in TOKEN_NAMES})
@@ -25,7 +25,7 @@ HELD = FederationSecrets(GossipKey.create(), {name: Token.create() for name in T
     ],
 )
 def test_datacenter_gets_only_tokens_that_its_charts_need(*, official: bool, primary: bool, expected: set[str]) -> None:
-    made = manifests.create_secrets(
+    made = mesh_manifests.create_secrets(
         Datacenter("a", "a", primary=primary),
         "CA",
         ("C", PrivateKey("K")),

@@ -13,7 +13,7 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.rotation import ca, tokens
+from meshkit.mesh.federation.rotation import ca_rotation, token_rotation
 
 PATH = "/mounted/file"
 KEEPER = {"app": "mesh-keeper"}
@@ -58,7 +58,7 @@ def add_pod(mesh: FakeFederation, labels: dict[str, str], secret: str, key: str)
 def measure_trust(mesh: FakeFederation) -> float:
     """Distribute a new CA, and return the seconds that this took."""
     begin = mesh.clock.monotonic()
-    runner.run(replace(mesh.context(), timeout_s=600), [ca.TRUST])
+    runner.run(replace(mesh.context(), timeout_s=600), [ca_rotation.TRUST])
     return mesh.clock.monotonic() - begin
 
 
@@ -95,7 +95,7 @@ def test_rotation_does_not_wait_for_crashed_container(mesh: FakeFederation) -> N
 
 def test_keeper_has_new_token_when_old_one_is_deleted(mesh: FakeFederation) -> None:
     is_current = add_pod(mesh, KEEPER, consul_names.TOKENS["mesh-gateway"], "token")
-    runner.run(mesh.context(), tokens.STEPS[:-1])
+    runner.run(mesh.context(), token_rotation.STEPS[:-1])
     assert not is_current()
-    runner.run(mesh.context(), tokens.STEPS[-1:])
+    runner.run(mesh.context(), token_rotation.STEPS[-1:])
     assert is_current()

@@ -10,8 +10,8 @@ from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.link_checks import GATEWAY_CHECKS
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import list_differences
-from meshkit.mesh.federation.observe import observe
-from meshkit.mesh.federation.steps import datacenters
+from meshkit.mesh.federation.mesh_observation import observe
+from meshkit.mesh.federation.steps import datacenter_step
 
 SERVICE = Ref("Service", "meshkit-mesh-gateway", "consul")
 NEW, NAME = "198.51.100.77", "mesh.elb.eu-west-1.amazonaws.com"
@@ -30,7 +30,7 @@ def find_problems(mesh: FakeFederation) -> list[str]:
 
 def test_address_of_secondary_changes_its_release(mesh: FakeFederation) -> None:
     move(mesh, "eks", ip=NEW)
-    planned = datacenters.plan(mesh.context())
+    planned = datacenter_step.plan(mesh.context())
     said = f"the mesh gateway's address changed from 203.0.113.2 to {NEW}"
     assert [(c.datacenter, c.why) for c in planned] == [("eks", said)]
     eks = mesh.federation.datacenters[1]
@@ -39,12 +39,12 @@ def test_address_of_secondary_changes_its_release(mesh: FakeFederation) -> None:
     runner.run(mesh.context())
     assert mesh.wan.values("eks")["meshGateway"]["wanAddress"]["static"] == NEW
     assert find_problems(mesh) == []
-    assert datacenters.plan(mesh.context()) == ()
+    assert datacenter_step.plan(mesh.context()) == ()
 
 
 def test_address_of_primary_changes_all_releases(mesh: FakeFederation) -> None:
     move(mesh, "aks", ip=NEW)
-    planned = datacenters.plan(mesh.context())
+    planned = datacenter_step.plan(mesh.context())
     assert [(c.datacenter, c.why) for c in planned] == [
         ("aks", f"the mesh gateway's address changed from 203.0.113.1 to {NEW}"),
         ("eks", f"the primary's gateway address changed from 203.0.113.1:443 to {NEW}:443"),
@@ -59,7 +59,7 @@ def test_host_name_with_new_address_needs_no_change(mesh: FakeFederation) -> Non
     move(mesh, "eks", hostname=NAME)
     runner.run(mesh.context())
     mesh.names[NAME] = ("198.51.100.2", "198.51.100.3")
-    assert datacenters.plan(mesh.context()) == ()
+    assert datacenter_step.plan(mesh.context()) == ()
     assert find_problems(mesh) == []
     assert observe(mesh.context()).datacenters[1].gateway.resolved == ("198.51.100.2", "198.51.100.3")
 

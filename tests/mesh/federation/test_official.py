@@ -11,9 +11,9 @@ from fakes.federation import FakeFederation, officially
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import SERVER_API, SERVER_SETTINGS, TOKENS
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.desired import discover
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.state_directory import State
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_cluster_has_only_tokens_that_its_chart_needs(world: FakeFederation) -> 
 def test_marker_contains_chart(world: FakeFederation) -> None:
     runner.run(world.context())
     kube = {dc.context: world.clusters[dc.name] for dc in world.federation.datacenters}
-    found = discover.discover(kube, "consul").federation
+    found = federation_lookup.discover(kube, "consul").federation
     assert (found.official, found.chart_version) == (True, "2.1.0")
     marker = world.clusters["eks"].find(Ref("ConfigMap", FEDERATION_CONFIGMAP, "consul"))
     assert marker is not None

@@ -10,9 +10,9 @@ from meshkit.base.model.federation import CONSUL_VERSION_LABEL
 from meshkit.clusters.backends.client_protocols import Member
 from meshkit.mesh.consul import capabilities, versions
 from meshkit.mesh.federation import runner, service_failover
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.observe import observe
-from meshkit.mesh.federation.server_versions import find_oldest_version
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.mesh_components import find_oldest_version
+from meshkit.mesh.federation.mesh_observation import observe
 from meshkit.report import status_output
 from meshkit.services.expose import proxy_installation
 
@@ -25,7 +25,7 @@ def use_lab_with(world, version, **settings):
             node["metadata"].setdefault("labels", {})[CONSUL_VERSION_LABEL] = version
             cluster.put(node | {"kind": "Node"})
     world.federation = replace(world.federation, **settings)
-    world.federation = defaults.resolve_defaults(world.context()).federation
+    world.federation = default_settings.resolve_defaults(world.context()).federation
 
 
 def test_lab_gets_image_of_its_nodes(world):

@@ -14,8 +14,8 @@ from meshkit.clusters import pod_problems
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.pod_problems import RETRY_ANNOTATION, PodError
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.install.upgrade_target import UpgradeTarget
-from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan
+from meshkit.mesh.federation.upgrade import datacenter_upgrades, upgrade_plan
+from meshkit.mesh.federation.upgrade.upgrade_plan import UpgradeTarget
 
 SHOWN_S = 15.0
 ANSWER = "dial tcp: lookup registry.example: no such host"
@@ -161,5 +161,5 @@ def test_upgrade_reports_pod_and_reason(mesh: FakeFederation) -> None:
         helm.broken["consul-server"] = PROBLEMS["image"][0]
     context = mesh.context()
     with pytest.raises(MeshkitError, match=ANSWER) as raised:
-        datacenter_upgrades.upgrade_all(context, plan.create_plan(context, UpgradeTarget("2.1.2")))
+        datacenter_upgrades.upgrade_all(context, upgrade_plan.create_plan(context, UpgradeTarget("2.1.2")))
     assert "pod consul-server-0" in raised.value.message

@@ -9,14 +9,12 @@ import released
 from fakes.federation import FakeFederation, dump_for_release
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import manifests, public_state, shared_state, state_refresh
-from meshkit.mesh.federation.desired import readable_state
-from meshkit.mesh.federation.state.secrets import GOSSIP
-from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
-from meshkit.mesh.federation.state.unfinished import find_unfinished
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation import markers, mesh_manifests, shared_state
+from meshkit.mesh.federation.state_directory import FederationIdentity, State, find_unfinished
+from meshkit.mesh.federation.state_files import GOSSIP
+from meshkit.mesh.federation.steps import trust_step
 
-MARKER = Ref("ConfigMap", manifests.FEDERATION_CONFIGMAP, "consul")
+MARKER = Ref("ConfigMap", mesh_manifests.FEDERATION_CONFIGMAP, "consul")
 CANARY = "c4nary"
 RELEASED_MARKER = """
 import json, sys
@@ -30,7 +28,7 @@ print(json.dumps(manifests.create_marker(identity.federation, identity.federatio
 @pytest.fixture
 def world():
     made = FakeFederation()
-    trust.act(made.context())
+    trust_step.act(made.context())
     return made
 
 
@@ -39,8 +37,8 @@ def load(world, name="other-machine"):
     for cluster in world.clusters.values():
         cluster.faults.forbid("get", "secrets")
     state = State(name)
-    state_refresh.refresh(state, world.state.identity(), lambda dc: world.clusters[dc.name], dict)
-    readable_state.complete(state, world.state.identity(), lambda dc: world.clusters[dc.name])
+    shared_state.refresh(state, world.state.identity(), lambda dc: world.clusters[dc.name], dict)
+    shared_state.use_public_copy(state, world.state.identity(), lambda dc: world.clusters[dc.name])
     return state
 
 
@@ -53,7 +51,7 @@ def test_copy_has_only_listed_values(world):
         api_server=f"https://ann:{CANARY}@aks.example",
     )
     federation = replace(world.federation, datacenters=(datacenter,), chart_repo=f"https://ann:{CANARY}@repo.example")
-    text = public_state.create_data(replace(world.state.identity(), federation=federation), ())[public_state.STATE_KEY]
+    text = markers.create_public_data(replace(world.state.identity(), federation=federation), ())[markers.STATE_KEY]
     assert CANARY not in text
     copied = FederationIdentity.parse(text.encode()).federation.primary
     assert (copied.values, copied.has_keeper) == ({"global": {"image": "consul:1"}}, False)
@@ -94,8 +92,8 @@ def test_release_without_copy_removes_it(world, tmp_path_factory):
     fingerprint = json.loads(primary.find(MARKER)["data"]["federation.json"])["ca_fingerprint"]
     release = released.extract("4a2324b73ee170df683548961c97a163fb22be78", tmp_path_factory.mktemp("release"))
     marker = json.loads(release.python(RELEASED_MARKER, fingerprint))
-    assert manifests.needs_apply(marker, primary.find(MARKER))
+    assert mesh_manifests.needs_apply(marker, primary.find(MARKER))
     primary.apply(marker)
     with pytest.raises(ForbiddenError) as refused:
         load(world)
-    assert refused.value.detail == readable_state.NO_COPY
+    assert refused.value.detail == shared_state.NO_COPY

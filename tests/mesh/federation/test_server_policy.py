@@ -8,9 +8,8 @@ from fakes.federation import described, officially
 from fakes.server_access import DNS, PORTS, SERVER, find_open_ports, read_policy
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.mesh.federation import drift, runner, server_policy
-from meshkit.mesh.federation.gitops import rendering
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation import drift, gitops_rendering, runner, server_policy
+from meshkit.mesh.federation.install import mesh_releases
 
 SIDECAR = {"consul.hashicorp.com/connect-inject-status": "injected"}
 API_GATEWAY = {"gateway.consul.hashicorp.com/managed": "true"}
@@ -84,9 +83,9 @@ def test_policy_precedes_a_release_that_another_command_installs(world):
     context = world.context()
     primary = world.federation.primary
     world.clusters["aks"].delete(server_policy.get_ref(primary))
-    wanted = releases.create_consul_spec(context, primary, releases.require_gateway_addresses(context))
+    wanted = mesh_releases.create_consul_spec(context, primary, mesh_releases.require_gateway_addresses(context))
 
-    releases.install(context, "upgrade", primary, wanted)
+    mesh_releases.install(context, "upgrade", primary, wanted)
 
     assert read_policy(world, "aks")
 
@@ -105,5 +104,5 @@ def test_policy_is_deleted_when_the_user_turns_policies_off(world):
 @pytest.mark.parametrize("federation", [described(), officially(described())], ids=["light", "official"])
 def test_render_has_the_policy(world, federation):
     world.federation = federation
-    rendered = rendering.render_datacenters(world.context(), {"aks": "203.0.113.1", "eks": "203.0.113.2"})
+    rendered = gitops_rendering.render_datacenters(world.context(), {"aks": "203.0.113.1", "eks": "203.0.113.2"})
     assert all(server_policy.create_manifest(federation, one.datacenter) in one.objects for one in rendered)

@@ -14,7 +14,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.federation_state import ServiceFailover
 from meshkit.clusters.backends.client_protocols import Consul, Ref
 from meshkit.mesh.federation import service_failover
-from meshkit.mesh.federation.charts.official import resources
+from meshkit.mesh.federation.charts.official import entry_resources
 from meshkit.mesh.federation.probe_targets import latency
 
 API, WEB = ServiceFailover("api", ("eks", "aks")), ServiceFailover("web", ("eks",))
@@ -79,7 +79,7 @@ def test_settings_in_custom_resources_stay(mesh: FakeFederation) -> None:
     defaults = {"meshGateway": {"mode": "local"}, "config": {"protocol": "http"}, "envoyExtensions": [EXTENSION]}
     for kind, name, spec in (("ServiceResolver", "api", resolver), ("ProxyDefaults", "global", defaults)):
         meta = {"name": name, "namespace": "shop"}
-        cluster.put({"apiVersion": resources.API_VERSION, "kind": kind, "metadata": meta, "spec": spec})
+        cluster.put({"apiVersion": entry_resources.API_VERSION, "kind": kind, "metadata": meta, "spec": spec})
 
     service_failover.write(mesh.context(), API)
     held = (cluster.find(Ref("ServiceResolver", "api", "shop")) or {})["spec"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fakes.federation import FakeFederation
 from meshkit.base.pod import keeper_addresses
 from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.install import mesh_releases
 
 
 def test_commands_keep_the_advertised_address_while_it_is_listed() -> None:
@@ -16,7 +16,7 @@ def test_commands_keep_the_advertised_address_while_it_is_listed() -> None:
 
     def choose(*hosts: str) -> str:
         put("Service", GATEWAY_SERVICE, spec={}, status={"loadBalancer": {"ingress": [{"ip": ip} for ip in hosts]}})
-        return releases.get_gateway_address(world.context(), world.federation.primary)
+        return mesh_releases.get_gateway_address(world.context(), world.federation.primary)
 
     assert choose("192.0.2.2", "192.0.2.3") == "192.0.2.2"
     advertised = keeper_addresses.format_addresses({"aks": keeper_addresses.Address("192.0.2.2", 443)})

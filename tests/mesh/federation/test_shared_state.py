@@ -16,9 +16,9 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.mesh.federation import runner, shared_state, state_refresh
-from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation import runner, shared_state
+from meshkit.mesh.federation.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.steps import trust_step
 
 SECRET = Ref("Secret", "meshkit-state", "consul")
 Elsewhere = Callable[[], State]
@@ -34,7 +34,7 @@ def elsewhere(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: P
         with monkeypatch.context() as patched:
             patched.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
             state = State("mesh")
-        state_refresh.refresh(state, known, open_cluster(mesh), dict)
+        shared_state.refresh(state, known, open_cluster(mesh), dict)
         return state
 
     return load
@@ -46,7 +46,7 @@ def open_cluster(mesh: FakeFederation) -> Callable[[Datacenter], Kube]:
 
 def change(mesh: FakeFederation, **options: Any) -> None:
     mesh.federation = described(**options)
-    trust.act(mesh.context())
+    trust_step.act(mesh.context())
 
 
 def generation(state: State) -> int:
@@ -104,7 +104,7 @@ def test_settings_that_no_cluster_has_yet_are_kept(mesh: FakeFederation) -> None
     """If a run is killed before it stores new settings in a cluster, the next run continues with these settings."""
     wanted = mesh.state.save_identity(described(gateways=2))
     state = mesh.state
-    state_refresh.refresh(state, wanted, open_cluster(mesh), dict)
+    shared_state.refresh(state, wanted, open_cluster(mesh), dict)
     assert state.identity() == wanted
 
 
@@ -142,7 +142,7 @@ def test_lost_primary_leaves_newest_copy(mesh: FakeFederation, elsewhere: Elsewh
     mesh.clusters["aks"].faults.unreachable = True
     known = mesh.state.identity()
     assert known
-    state_refresh.refresh(state := elsewhere(), known, open_cluster(mesh), dict)
+    shared_state.refresh(state := elsewhere(), known, open_cluster(mesh), dict)
     assert generation(state) == 9
     with state.locked():
         assert [file.name for file in state.path.iterdir()] == ["lock"], "an administrator of gke can change its copy"
@@ -153,10 +153,10 @@ def test_contexts_of_new_datacenters_are_searched(mesh: FakeFederation) -> None:
     assert known
     mesh.add_cluster("gke")
     mesh.grow(("aks", "eks", "gke"))
-    trust.act(mesh.context())
+    trust_step.act(mesh.context())
     mesh.state.save_identity(known.federation, known.generation)
     state = mesh.state
-    state_refresh.refresh(state, known, open_cluster(mesh), lambda: {"gke": "my-gke", "aks": "other"})
+    shared_state.refresh(state, known, open_cluster(mesh), lambda: {"gke": "my-gke", "aks": "other"})
     identity = state.identity()
     assert identity
     assert [dc.context for dc in identity.federation.datacenters] == ["aks", "eks", "my-gke"]
@@ -183,7 +183,7 @@ def test_recovered_primary_is_searched(mesh: FakeFederation, found: str, expecte
         return clusters[datacenter.context]
 
     state = mesh.state
-    state_refresh.refresh(state, known, open_cluster, lambda: {"aks": found, "eks": "eks"})
+    shared_state.refresh(state, known, open_cluster, lambda: {"aks": found, "eks": "eks"})
     identity = state.identity()
     assert identity
     assert [dc.context for dc in identity.federation.datacenters] == [expected, "eks"]
@@ -201,7 +201,7 @@ def test_state_directory_without_generation_is_migrated(mesh: FakeFederation) ->
     before = mesh.state.identity()
     assert before
     state = mesh.state
-    state_refresh.refresh(state, before, open_cluster(mesh), dict)
+    shared_state.refresh(state, before, open_cluster(mesh), dict)
     assert state.identity() == before
     runner.run(mesh.context())
     assert generation(mesh.state) == 2
@@ -228,7 +228,7 @@ def test_other_federation_with_same_name_is_kept(mesh: FakeFederation) -> None:
     edit(mesh, "aks", id="11111111-1111-4111-8111-111111111111", generation=7)
     assert ours
     state = mesh.state
-    state_refresh.refresh(state, ours, open_cluster(mesh), dict)
+    shared_state.refresh(state, ours, open_cluster(mesh), dict)
     assert state.identity() == ours
 
 
@@ -239,7 +239,7 @@ def test_newer_format_is_refused(mesh: FakeFederation, *, unreachable: bool) -> 
     edit(mesh, "eks" if unreachable else "aks", future=1)
     mesh.clusters["aks"].faults.unreachable = unreachable
     with pytest.raises(NewerVersionError, match=r"a newer version of meshkit changed the federation \(.* unknown key"):
-        state_refresh.refresh(mesh.state, known, open_cluster(mesh), dict)
+        shared_state.refresh(mesh.state, known, open_cluster(mesh), dict)
 
 
 def test_damaged_copy_is_reported(mesh: FakeFederation) -> None:
@@ -262,9 +262,9 @@ def test_shared_ca_key_is_encrypted(mesh: FakeFederation, elsewhere: Elsewhere) 
 
 def test_renewed_certificate_of_another_machine_is_used(mesh: FakeFederation, elsewhere: Elsewhere) -> None:
     there = elsewhere()
-    assert trust.plan(mesh.context(state=there)) == ()
+    assert trust_step.plan(mesh.context(state=there)) == ()
     assert there.server_certificate("eks") == mesh.state.server_certificate("eks")
     mesh.clock.advance(300 * 86_400)
-    trust.act(mesh.context())
-    assert trust.plan(mesh.context(state=there)) == ()
+    trust_step.act(mesh.context())
+    assert trust_step.plan(mesh.context(state=there)) == ()
     assert there.server_certificate("eks") == mesh.state.server_certificate("eks")

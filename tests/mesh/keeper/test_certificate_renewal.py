@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.pod.log import StatusError
 from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation import manifests
+from meshkit.mesh.federation import mesh_manifests
 from meshkit.mesh.keeper.pod import certificate_renewal, keeper_main
 from meshkit.mesh.keeper.pod.certificate_renewal import Renewal, ServedCertificates, read_validity
 from meshkit.mesh.keeper.pod.keeper_tasks import ClusterObjects, KeeperTask, Settings, format_metrics
@@ -43,9 +43,9 @@ class Cluster(ApiClient):
         self.authority, self.series = issue(days)
         self.secrets = {}
         self.refusal = None
-        self.put(manifests.create_ca_secret(AKS, self.authority.certificate_pem))
-        self.put(manifests.create_server_secret(AKS, self.series.pairs[0]))
-        self.put(manifests.create_future_secret(AKS, self.series))
+        self.put(mesh_manifests.create_ca_secret(AKS, self.authority.certificate_pem))
+        self.put(mesh_manifests.create_server_secret(AKS, self.series.pairs[0]))
+        self.put(mesh_manifests.create_future_secret(AKS, self.series))
         self.keeper = KeeperTask(Renewal(Settings("aks", "aks", "consul"), self))
 
     def put(self, secret):
@@ -87,14 +87,14 @@ def test_keeper_installs_newest_certificate_a_day_after_its_start(days, number):
 def test_ending_certificate_does_not_wait_for_successor_to_settle():
     cluster = Cluster(364.5)
     _, newer = issue(0, authority=cluster.authority)
-    cluster.put(manifests.create_future_secret(AKS, newer))
+    cluster.put(mesh_manifests.create_future_secret(AKS, newer))
     assert cluster.renew() == newer.pairs[0][0]
 
 
 def test_newer_certificate_of_a_command_stays():
     cluster = Cluster(200)
     _, newer = issue(0, authority=cluster.authority)
-    cluster.put(manifests.create_server_secret(AKS, newer.pairs[0]))
+    cluster.put(mesh_manifests.create_server_secret(AKS, newer.pairs[0]))
     assert cluster.renew() == newer.pairs[0][0]
 
 
@@ -108,7 +108,7 @@ def test_unusable_certificate_is_replaced_at_once(fault):
         "other CA": issue(0)[1].pairs[0],
         "not valid yet": pairs[5],
     }
-    cluster.put(manifests.create_server_secret(AKS, wrong[fault]))
+    cluster.put(mesh_manifests.create_server_secret(AKS, wrong[fault]))
     assert cluster.renew() == pairs[0][0]
 
 
@@ -116,7 +116,7 @@ def test_unusable_certificate_is_replaced_at_once(fault):
 def test_unusable_future_certificates_are_neither_installed_nor_counted(fault):
     cluster = Cluster(200)
     _, wrong = issue(200) if fault == "other CA" else issue(200, "eks", cluster.authority)
-    cluster.put(manifests.create_future_secret(AKS, wrong))
+    cluster.put(mesh_manifests.create_future_secret(AKS, wrong))
     if fault == "deleted":
         del cluster.secrets[consul_names.FUTURE_CERTS]
     assert cluster.renew() == cluster.series.pairs[0][0]
@@ -127,7 +127,7 @@ def test_keeper_repairs_restored_secret_and_reports_repeated_reverts():
     cluster = Cluster(400)
     readiness = []
     for _ in range(3):
-        cluster.put(manifests.create_server_secret(AKS, cluster.series.pairs[0]))
+        cluster.put(mesh_manifests.create_server_secret(AKS, cluster.series.pairs[0]))
         assert cluster.renew() == cluster.series.pairs[3][0]
         readiness.append(cluster.is_ready())
     assert readiness == [True, True, False]
@@ -182,7 +182,7 @@ def test_dates_equal_those_of_cryptography(year):
 def test_page_has_all_certificates_and_no_key():
     cluster = Cluster(days=0)
     pem, key = cluster.series.pairs[0]
-    cluster.put(manifests.create_server_secret(AKS, (pem + key.reveal(), key)))
+    cluster.put(mesh_manifests.create_server_secret(AKS, (pem + key.reveal(), key)))
     page = certificate_renewal.create_certificates_page(ClusterObjects(cluster, "consul"))
     assert json.loads(b"".join(page.parts)) == {
         consul_names.CA: [cluster.authority.certificate_pem],

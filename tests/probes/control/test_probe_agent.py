@@ -11,9 +11,9 @@ from fakes import plans
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.steps import proxies
+from meshkit.mesh.federation.steps import proxy_step
 from meshkit.probes.control import agent_config_maps, agent_names
 from meshkit.probes.control.agent_program import AGENT, get_archive_name
 
@@ -43,7 +43,7 @@ def test_program_name_contains_digest(mesh: FakeFederation) -> None:
 
 
 def test_probe_release_uses_program(mesh: FakeFederation) -> None:
-    wanted = releases.create_probe_spec(mesh.context(), mesh.federation.primary)
+    wanted = mesh_releases.create_probe_spec(mesh.context(), mesh.federation.primary)
 
     assert wanted.values["agent"]["archive"] == get_archive_name()
 
@@ -52,7 +52,7 @@ def test_deleted_program_is_created_again(mesh: FakeFederation) -> None:
     aks = mesh.clusters["aks"]
     aks.remove(Ref("ConfigMap", get_archive_name(), "consul"))
 
-    proxies.act(mesh.context())
+    proxy_step.act(mesh.context())
 
     assert list_programs(aks) == [get_archive_name()]
 
@@ -61,7 +61,7 @@ def test_existing_results_are_not_overwritten(mesh: FakeFederation) -> None:
     aks = mesh.clusters["aks"]
     stored = aks.put(create_config_map(RESULTS.name, "results", binaryData={"results.gz": "bWVhc3VyZWQ="}))
 
-    proxies.act(mesh.context())
+    proxy_step.act(mesh.context())
 
     assert aks.find(RESULTS) == stored
 
@@ -96,7 +96,7 @@ def test_merged_results_have_own_config_maps(mesh: FakeFederation) -> None:
 def test_missing_results_are_created_again(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].remove(RESULTS)
 
-    proxies.act(mesh.context())
+    proxy_step.act(mesh.context())
 
     found = mesh.clusters["eks"].find(RESULTS)
     assert found
@@ -123,7 +123,7 @@ def test_disabled_agent_gets_no_config_maps(world: FakeFederation) -> None:
 def test_programs_of_earlier_versions_are_deleted(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].put(create_config_map("mesh-probe-agent-000000000000", "agent"))
 
-    proxies.act(mesh.context())
+    proxy_step.act(mesh.context())
 
     assert list_programs(mesh.clusters["eks"]) == [get_archive_name()]
 
@@ -136,7 +136,7 @@ def test_program_of_cron_job_is_kept(mesh: FakeFederation) -> None:
     metadata = {"name": "mesh-probe-nightly", "namespace": "consul", "labels": {"app": "mesh-probe"}}
     eks.put({"kind": "CronJob", "metadata": metadata, "spec": job})
 
-    proxies.act(mesh.context())
+    proxy_step.act(mesh.context())
 
     assert list_programs(eks) == ["mesh-probe-agent-000000000000", get_archive_name()]
 

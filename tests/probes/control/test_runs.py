@@ -16,7 +16,7 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.base.errors import ForbiddenError, LostConnectionError
 from meshkit.base.events import Note
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import temporary_intentions
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.mesh.federation.probe_targets.mesh_runs import MeshPlan
 from meshkit.probes.control import agent_runs

@@ -15,8 +15,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.mesh.consul import config_entries
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.config_entries import service_intentions, temporary_intentions
+from meshkit.mesh.federation import runner, temporary_intentions, user_intentions
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import schedule_release
 from meshkit.probes.probe_spec import CRON_INTERVALS_S, ProbeSpec, ScheduleSpec
@@ -75,7 +74,7 @@ def test_values_contain_no_secrets(mesh: FakeFederation) -> None:
 
 
 def test_intentions_are_removed_with_the_schedule(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), config_entries.Intention("web", "mesh-probe-eks", "allow"))
+    user_intentions.write(mesh.context(), config_entries.Intention("web", "mesh-probe-eks", "allow"))
     before = intentions(mesh)
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     assert intentions(mesh) == before | {"mesh-probe-aks>mesh-probe-eks", "mesh-probe-eks>mesh-probe-aks"}
@@ -89,10 +88,10 @@ def test_intentions_are_removed_with_the_schedule(mesh: FakeFederation) -> None:
 def test_user_intention_is_kept(mesh: FakeFederation, action: Any) -> None:
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     theirs = config_entries.Intention("mesh-probe-aks", "mesh-probe-eks", action)
-    service_intentions.write(mesh.context(), theirs)
+    user_intentions.write(mesh.context(), theirs)
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     mesh_schedules.remove_schedule(plans.for_schedule(mesh.context()))
-    assert theirs in service_intentions.list_intentions(mesh.context())
+    assert theirs in user_intentions.list_intentions(mesh.context())
     assert "mesh-probe-eks>mesh-probe-aks" not in intentions(mesh)
 
 

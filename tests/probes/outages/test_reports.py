@@ -9,7 +9,7 @@ import pytest
 from meshkit.base.errors import UsageError
 from meshkit.cli.probe.probe_output import render
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import lock
+from meshkit.mesh.federation import federation_lock
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import schedule_release, scheduled_results, webhooks
 from meshkit.probes.evaluation.probe_summary import Summary
@@ -81,7 +81,7 @@ def test_roles_follow_the_schedule(mesh):
 
 def test_command_is_recorded_only_if_it_writes(mesh):
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("links")]))
-    with lock.held(mesh.context(), "upgrade") as locked:
+    with federation_lock.held(mesh.context(), "upgrade") as locked:
         assert "upgrade" not in str(mesh.clusters["eks"].list("Event", "consul"))
         locked.acquire_lease()
         locked.acquire_lease()

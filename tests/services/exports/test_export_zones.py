@@ -5,7 +5,7 @@ from itertools import permutations, product
 import pytest
 
 from meshkit.base.model.exposure import STANDARD_ZONE
-from meshkit.mesh.federation.dns.zone import CONSUL, EDITORS, EXPORT_ZONES, has_zone
+from meshkit.mesh.federation.dns.dns_zones import CONSUL, EDITORS, EXPORT_ZONES, is_forwarded
 
 ADDRESSES = {CONSUL: "10.0.0.1", EXPORT_ZONES[STANDARD_ZONE]: "10.0.0.2"}
 SETTINGS = [
@@ -26,8 +26,8 @@ def test_zones_come_and_go_in_any_order(form, original):
         for zone in added:
             setting = edit(setting, ADDRESSES[zone], "", zone)
         for zone in removed:
-            assert has_zone(setting, zone)
+            assert is_forwarded(setting, zone)
             assert edit(setting, ADDRESSES[zone], "", zone) == setting
             setting = edit(setting, "", "", zone)
-            assert not has_zone(setting, zone)
+            assert not is_forwarded(setting, zone)
         assert setting == original

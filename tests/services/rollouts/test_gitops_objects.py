@@ -4,7 +4,7 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.deploy.release import Release
-from meshkit.mesh.federation.gitops.rendering import ChartSource, RenderedRelease, Repository
+from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedRelease, Repository
 from meshkit.services.rollouts.gitops_objects import Releases, create_for_argocd, create_for_flux
 
 REPOSITORY = Repository("https://git.example/apps.git")

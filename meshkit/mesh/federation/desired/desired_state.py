@@ -12,9 +12,9 @@ from meshkit.base.model.federation import DEFAULT_FEDERATION, Federation
 from meshkit.clusters import clients, context_names
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import discover, lookup, merge, restrictions
-from meshkit.mesh.federation.mesh_yaml import build
-from meshkit.mesh.federation.state.state_directory import FederationIdentity, State, known
+from meshkit.mesh.federation.desired import federation_lookup, settings_merge
+from meshkit.mesh.federation.mesh_yaml import mesh_file
+from meshkit.mesh.federation.state_directory import FederationIdentity, State, known
 
 
 @dataclass(frozen=True)
@@ -40,10 +40,10 @@ def read(caller: Caller, clusters: Sequence[str], file: str, name: str, options:
             "--file can't be combined with clusters or options of the federation",
             hint="set the clusters and options in the file",
         )
-    return from_file(caller, build.load_file(file, known=known(), note=caller.say), file)
+    return from_file(caller, mesh_file.load_file(file, known=known(), note=caller.say), file)
 
 
-def from_file(caller: Caller, described: build.MeshFile, file: str) -> DesiredState:
+def from_file(caller: Caller, described: mesh_file.MeshFile, file: str) -> DesiredState:
     """Return the desired state for the federation that a file describes."""
     wanted = described.federation
     # The file always contains the primary. Other clusters in the kubeconfig must not supply the CA or the chart.
@@ -52,21 +52,23 @@ def from_file(caller: Caller, described: build.MeshFile, file: str) -> DesiredSt
     federation = resolve_file(described, identity.federation if identity else None)
     if identity:
         _refuse_second_clusters(identity, federation)
-        lookup.show_changes(caller, f"{file} changes these settings:", identity, federation)
+        federation_lookup.show_changes(caller, f"{file} changes these settings:", identity, federation)
         _report_restrictions(caller, federation, identity.federation)
     return DesiredState(federation, state, frozenset(dc.context for dc in wanted.datacenters))
 
 
-def resolve_file(described: build.MeshFile, existing: Federation | None) -> Federation:
+def resolve_file(described: mesh_file.MeshFile, existing: Federation | None) -> Federation:
     """Return the desired state that a file leads to. Raise UsageError for a change that is impossible."""
     names = described.federation.contexts.keys()
-    if existing and len(names) >= build.MIN_CLUSTERS and names.isdisjoint(dc.name for dc in existing.datacenters):
+    if existing and len(names) >= mesh_file.MIN_CLUSTERS and names.isdisjoint(dc.name for dc in existing.datacenters):
         members = ", ".join(dc.name for dc in existing.datacenters)
         raise UsageError(
             f"federation {existing.name} already exists, but the file has none of its datacenters: {members}",
             hint="for a new federation, set the key federation to another name. To join this one, add its primary",
         )
-    return restrictions.keep(merge.resolve(described.federation, existing, None), existing, described.given)
+    return settings_merge.keep_restrictions(
+        settings_merge.resolve(described.federation, existing, None), existing, described.given
+    )
 
 
 def _refuse_second_clusters(identity: FederationIdentity, wanted: Federation) -> None:
@@ -75,7 +77,7 @@ def _refuse_second_clusters(identity: FederationIdentity, wanted: Federation) ->
         old = identity.federation.contexts.get(dc.name)
         if not old or dc.context in ("", old):
             continue
-        markers, errors = discover.read_markers(clients.open_unasked, [old, dc.context], dc.namespace)
+        markers, errors = federation_lookup.read_markers(clients.open_unasked, [old, dc.context], dc.namespace)
         if old in markers and markers[old].federation_id == identity.id and dc.context not in {*markers, *errors}:
             raise UsageError(
                 f"federation {wanted.name} runs this datacenter in context {old}, and {dc.context} is another cluster",
@@ -85,19 +87,21 @@ def _refuse_second_clusters(identity: FederationIdentity, wanted: Federation) ->
 
 
 def _report_restrictions(caller: Caller, wanted: Federation, existing: Federation) -> None:
-    for note in restrictions.describe_new(wanted, existing):
+    for note in settings_merge.describe_new_restrictions(wanted, existing):
         caller.observe(note)
 
 
 def _choose_name(name: str, clusters: Sequence[str], namespace: str) -> str:
     """Return the given name, the federation of these clusters, without clusters the only one, or the default name."""
     if not clusters:
-        found = lookup.find_everywhere(name, namespace, note="for a new federation, name at least two clusters")
+        found = federation_lookup.find_everywhere(
+            name, namespace, note="for a new federation, name at least two clusters"
+        )
         return name or (found.federation.name if found else DEFAULT_FEDERATION)
     if name:
         return name
     named = [context_names.find_context(cluster.split("=", 1)[-1]) for cluster in clusters]
-    return lookup.find_common(named, namespace) or DEFAULT_FEDERATION
+    return federation_lookup.find_common(named, namespace) or DEFAULT_FEDERATION
 
 
 def from_arguments(caller: Caller, clusters: Sequence[str], name: str, options: Mapping[str, Any]) -> DesiredState:
@@ -113,20 +117,20 @@ def from_arguments(caller: Caller, clusters: Sequence[str], name: str, options: 
         return matched.setdefault(word, context_names.find_context(word, listed))
 
     existing = (name,) if identity else ()
-    found = build.from_arguments(
+    found = mesh_file.from_arguments(
         clusters, federation=name, find_context=find_context, members=members, known=existing, **options
     )
     named = frozenset(matched.values() or members)
     found = replace(found, datacenters=tuple(dc for dc in found.datacenters if dc.context in named))
     before = identity.federation if identity else None
     given = {dc.name: options.keys() for dc in found.datacenters}
-    federation = restrictions.keep(merge.resolve(found, before, options), before, given)
+    federation = settings_merge.keep_restrictions(settings_merge.resolve(found, before, options), before, given)
     if identity:
         _refuse_second_clusters(identity, federation)
         _report_restrictions(caller, federation, identity.federation)
     guessed = {context for word, context in matched.items() if word != context}
     if identity and not is_stored and not members.keys() & matched.values():
-        if len(matched) >= build.MIN_CLUSTERS:
+        if len(matched) >= mesh_file.MIN_CLUSTERS:
             raise _create_unnamed_error(name, members)
         guessed = set(matched.values())  # the user may not know the federation
     return DesiredState(federation, state=state, named=named, guessed=frozenset(guessed - members.keys()))
@@ -145,8 +149,8 @@ def _create_unnamed_error(name: str, members: Collection[str]) -> UsageError:
 
 def _load(caller: Caller, name: str, namespace: str, contexts: Sequence[str] = ()) -> State:
     """Return the state of a new federation, or of one on this machine or in these contexts (default: all)."""
-    found = lookup.find(name, namespace, contexts)
-    state = lookup.load(caller, found) if found else lookup.select(name, caller.passphrase)
+    found = federation_lookup.find(name, namespace, contexts)
+    state = federation_lookup.load(caller, found) if found else federation_lookup.select(name, caller.passphrase)
     if denials.is_denial(state.read_error):  # the federation must not look like a new one
         state.require_complete()
     return state

@@ -8,20 +8,25 @@ gateways exit as soon as their pod is deleted, and sidecars use all gateways in 
 2. If the new pod needs a catalog entry to start, it gets one with the old pod's address until it is ready.
 3. As soon as the load balancer uses the new pod, the old pod leaves its Services and the catalog.
 4. It is deleted when it gets no more connections.
+
+While Helm changes the Deployment, meshkit pauses it, so that Kubernetes doesn't start its own update. An annotation
+marks the pause as meshkit's, so that a later run can continue.
 """
 
 from __future__ import annotations
+
+import json
+from collections.abc import Callable
 
 from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
 from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR
-from meshkit.mesh.federation import gateway_pods
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation import mesh_components
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
-from meshkit.mesh.federation.install import gateway_rollout
-from meshkit.mesh.federation.install.load_balancer import Handover
+from meshkit.mesh.federation.install.gateway_handover import Handover
+from meshkit.mesh.federation.mesh_components import DRAINING_LABEL
 
 REPLACED_ANNOTATION = "meshkit.dev/replaced-for"
 
@@ -40,7 +45,7 @@ def replace_pods(context: Context, task: str, datacenter: Datacenter, reason: st
     deployment = kube.get(ref)
     if deployment is None or (deployment["metadata"].get("annotations") or {}).get(REPLACED_ANNOTATION) == reason:
         return
-    for pod in gateway_pods.list_pods(context, datacenter, GATEWAY_SELECTOR):
+    for pod in mesh_components.list_pods(context, datacenter, GATEWAY_SELECTOR):
         _detach(context, datacenter, pod)
         _drain(context, task, datacenter, pod)
     get_chart(context.federation).gateways.registration.delete_unused_tokens(context, datacenter)
@@ -49,7 +54,7 @@ def replace_pods(context: Context, task: str, datacenter: Datacenter, reason: st
 
 def is_interrupted(context: Context, datacenter: Datacenter) -> bool:
     """Return whether a replacement is unfinished."""
-    if gateway_rollout.is_paused(context, datacenter) or gateway_pods.list_pods(context, datacenter, DRAINING_LABEL):
+    if is_paused(context, datacenter) or mesh_components.list_pods(context, datacenter, DRAINING_LABEL):
         return True
     return bool(get_chart(context.federation).gateways.registration.list_abandoned(context, datacenter))
 
@@ -59,8 +64,8 @@ def finish_interrupted(context: Context, task: str, datacenter: Datacenter) -> N
     if not is_interrupted(context, datacenter):
         return
     kube = context.kube[datacenter.name]
-    gateway_rollout.resume(context, task, datacenter, lambda: _detach_all(context, task, datacenter))
-    for pod in gateway_pods.list_pods(context, datacenter, DRAINING_LABEL):
+    resume_rollout(context, task, datacenter, lambda: _detach_all(context, task, datacenter))
+    for pod in mesh_components.list_pods(context, datacenter, DRAINING_LABEL):
         if pod["status"].get("phase") in ("Succeeded", "Failed"):
             kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
         else:
@@ -84,7 +89,7 @@ def _detach(context: Context, datacenter: Datacenter, pod: Manifest) -> None:
 def _detach_all(context: Context, task: str, datacenter: Datacenter) -> None:
     """Detach the ready pods, as soon as sidecars would notice their replacements."""
     get_chart(context.federation).gateways.registration.wait_for_sidecars(context, task, datacenter)
-    for pod in filter(is_ready, gateway_pods.list_new_pods(context, datacenter)):
+    for pod in filter(is_ready, mesh_components.list_new_gateways(context, datacenter)):
         _detach(context, datacenter, pod)
 
 
@@ -96,13 +101,15 @@ def _drain(context: Context, task: str, datacenter: Datacenter, old: Manifest) -
     registration = get_chart(context.federation).gateways.registration
 
     def list_ready() -> list[str]:
-        return [pod["metadata"]["name"] for pod in gateway_pods.list_new_pods(context, datacenter) if is_ready(pod)]
+        return [
+            pod["metadata"]["name"] for pod in mesh_components.list_new_gateways(context, datacenter) if is_ready(pod)
+        ]
 
     watched = {datacenter.name: GATEWAY_SELECTOR}
     context.wait(task, datacenter.name, lambda: _start_new_pods(context, datacenter, old, needed), pods=watched)
     registration.hand_over(context, datacenter)
     handover.wait_for_arrival(list_ready, needed)
-    gateway_pods.set_label(context, old, datacenter, "component", None)
+    mesh_components.set_label(context, old, datacenter, "component", None)
     registration.deregister(context, task, datacenter, old)
     handover.wait_for_departure()
     context.kube[datacenter.name].delete(Ref("Pod", name, datacenter.namespace))
@@ -112,7 +119,7 @@ def _count_needed(context: Context, datacenter: Datacenter, old: str) -> int:
     """Return how many of the Deployment's pods must work before an old pod ends. Other old pods still stand in."""
     deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
     replicas = int(deployment["spec"]["replicas"]) if deployment else 0
-    detached = gateway_pods.list_pods(context, datacenter, f"{GATEWAY_SELECTOR},{DRAINING_LABEL}")
+    detached = mesh_components.list_pods(context, datacenter, f"{GATEWAY_SELECTOR},{DRAINING_LABEL}")
     standing_in = sum(is_ready(pod) for pod in detached if pod["metadata"]["name"] != old)
     return max(replicas - standing_in, 1) if replicas else 0
 
@@ -122,8 +129,72 @@ def _start_new_pods(context: Context, datacenter: Datacenter, old: Manifest, nee
 
     Don't wait for further pods without a node, because they may need the old pod's place.
     """
-    pods = gateway_pods.list_new_pods(context, datacenter)
+    pods = mesh_components.list_new_gateways(context, datacenter)
     starting = [pod for pod in pods if not is_ready(pod)]
     get_chart(context.federation).gateways.registration.register_starting(context, datacenter, starting, old)
     is_complete = len(pods) - len(starting) >= needed and not any(pod["spec"].get("nodeName") for pod in starting)
     return "" if is_complete else "new mesh gateway not ready yet"
+
+
+PAUSED_ANNOTATION = "meshkit.dev/paused-strategy"
+"""The annotation of a paused Deployment. It contains the Deployment's own strategy as JSON."""
+
+AT_ONCE = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "100%"}}
+"""The strategy that removes the pods with which the old ReplicaSet replaces detached pods, before they start."""
+
+
+def pause_rollout(context: Context, datacenter: Datacenter) -> None:
+    """Pause the Deployment, unless it has no ready pod or is already paused."""
+    kube = context.kube[datacenter.name]
+    found = kube.get(_ref(datacenter))
+    if found and found.get("status", {}).get("readyReplicas") and not found["spec"].get("paused"):
+        annotations = {PAUSED_ANNOTATION: _get_strategy(found) or json.dumps(found["spec"].get("strategy"))}
+        kube.patch(_ref(datacenter), {"metadata": {"annotations": annotations}, "spec": {"paused": True}})
+
+
+def is_paused(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether meshkit has paused the Deployment, and has not completely resumed it."""
+    return bool(_get_strategy(context.kube[datacenter.name].get(_ref(datacenter))))
+
+
+def resume_rollout(context: Context, task: str, datacenter: Datacenter, detach_pods: Callable[[], None]) -> None:
+    """Resume a Deployment that meshkit has paused. If its pods are outdated, call ``detach_pods`` first."""
+    kube = context.kube[datacenter.name]
+    ref = _ref(datacenter)
+    if not is_paused(context, datacenter):
+        return
+    found = _wait_for(context, task, datacenter, lambda _: True)
+    if found["spec"].get("paused") and not _is_up_to_date(found):
+        detach_pods()
+        kube.patch(ref, {"spec": {"paused": False, "strategy": AT_ONCE}})
+        _wait_for(context, task, datacenter, _is_up_to_date)
+    strategy = {"rollingUpdate": None} | (json.loads(_get_strategy(found)) or {})
+    annotations = {PAUSED_ANNOTATION: None}
+    kube.patch(ref, {"metadata": {"annotations": annotations}, "spec": {"paused": None, "strategy": strategy}})
+
+
+def _wait_for(context: Context, task: str, datacenter: Datacenter, is_done: Callable[[Manifest], bool]) -> Manifest:
+    """Return the Deployment as soon as its status is current and ``is_done`` returns True."""
+    found: Manifest = {}
+
+    def pending() -> str:
+        nonlocal found
+        found = context.kube[datacenter.name].get(_ref(datacenter)) or {}
+        is_current = found and found.get("status", {}).get("observedGeneration", 0) >= found["metadata"]["generation"]
+        return "" if is_current and is_done(found) else "mesh gateways not updated yet"
+
+    context.wait(task, datacenter.name, pending)
+    return found
+
+
+def _is_up_to_date(deployment: Manifest) -> bool:
+    status = deployment["status"]
+    return bool(status.get("updatedReplicas", 0) >= status.get("replicas", 0))
+
+
+def _get_strategy(deployment: Manifest | None) -> str:
+    return str(((deployment or {}).get("metadata", {}).get("annotations") or {}).get(PAUSED_ANNOTATION, ""))
+
+
+def _ref(datacenter: Datacenter) -> Ref:
+    return Ref("Deployment", GATEWAY, datacenter.namespace)

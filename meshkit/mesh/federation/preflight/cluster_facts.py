@@ -17,11 +17,11 @@ from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
 from meshkit.mesh.consul import gateway_service
 from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE, SERVER_SELECTOR
 from meshkit.mesh.consul.mesh_images import get_server_version
-from meshkit.mesh.federation.charts.parts import VERBS
+from meshkit.mesh.federation.charts.chart_interface import VERBS
 from meshkit.mesh.federation.cluster_features import read_features
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.markers import Marker, read_marker
-from meshkit.mesh.federation.preflight.capacity import NODE_FIELDS, Capacity, allow_for_autoscaler, read_capacity
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.preflight.node_capacity import NODE_FIELDS, Capacity, allow_for_autoscaler, read_capacity
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
 

@@ -1,6 +1,8 @@
 """Check that a cluster's nodes, platform and load balancer meet the requirements of Consul.
 
-``platforms.yaml`` defines messages and limits for each platform.
+These functions evaluate ``ClusterFacts``, and read no cluster. A problem stops the installation. A note names a risk
+that meshkit can't confirm, or a setting that prevents a later outage. ``platforms.yaml`` defines messages and limits
+for each platform.
 """
 
 from __future__ import annotations
@@ -14,8 +16,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms import nat_ports
 from meshkit.base.platforms.platform_catalog import LoadBalancer, get_catalog, get_platform, get_title
 from meshkit.mesh.consul import gateway_service, pod_placement
-from meshkit.mesh.federation.charts.choice import get_chart
-from meshkit.mesh.federation.preflight import capacity
+from meshkit.mesh.federation.charts.chart_choice import get_chart
+from meshkit.mesh.federation.preflight import node_capacity
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 
 LARGE_SHARE = 0.5
@@ -86,7 +88,7 @@ def _check_placement(federation: Federation, datacenter: Datacenter, cluster: Cl
 def _check_node_size(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[MeshkitError]:
     if cluster.capacity.autoscaled:
         return
-    for requests in capacity.list_pod_requests(federation, datacenter):
+    for requests in node_capacity.list_pod_requests(federation, datacenter):
         if cluster.capacity.find_nodes(requests.placement) and not cluster.capacity.fits(requests):
             amounts = f"{requests.cpu:g} CPU and {round(requests.memory / GIB, 1):g} GiB"
             less = "" if requests.what == "probe" else f", or request less in values.{requests.what}.resources"
@@ -102,7 +104,7 @@ def _check_node_count(federation: Federation, datacenter: Datacenter, cluster: C
     if cluster.capacity.autoscaled:
         return
     fewer = "" if cluster.marker else ", or install fewer servers"  # a stored number of servers can't be reduced
-    for requests in capacity.list_pod_requests(federation, datacenter):
+    for requests in node_capacity.list_pod_requests(federation, datacenter):
         nodes = len(cluster.capacity.find_nodes(requests.placement))
         if requests.spread and 0 < nodes < requests.count:
             yield MeshkitError(
@@ -113,12 +115,12 @@ def _check_node_count(federation: Federation, datacenter: Datacenter, cluster: C
 
 
 def _note_large_share(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[Note]:
-    pods = capacity.list_pod_requests(federation, datacenter)
+    pods = node_capacity.list_pod_requests(federation, datacenter)
     nodes = cluster.capacity.find_nodes(*(requests.placement for requests in pods))
     if cluster.capacity.autoscaled or not nodes:
         return
     available = {"cpu": sum(node.cpu for node in nodes), "memory": sum(node.memory for node in nodes)}
-    for resource, wanted in capacity.sum_requests(pods):
+    for resource, wanted in node_capacity.sum_requests(pods):
         if available[resource] and wanted > LARGE_SHARE * available[resource]:
             share = f"{wanted / available[resource]:.0%}"
             what = resource.replace("cpu", "CPU capacity")
@@ -165,3 +167,40 @@ def _get_balancer(datacenter: Datacenter) -> LoadBalancer | None:
 def _get_smallest_node(datacenter: Datacenter) -> str:
     found = get_platform(datacenter.platform)
     return found.node if found else "2 vCPU and 4 GiB"
+
+
+RESERVING_ANNOTATIONS = (
+    "/azure-pip-name",
+    "/azure-load-balancer-ipv4",
+    "/load-balancer-ip-addresses",
+    "/loadBalancerIPs",
+    "kube-vip.io/loadbalancerIPs",
+    "lbipam.cilium.io/ips",
+)
+"""The ends of the annotations that select an address on AKS and GKE, and with MetalLB, kube-vip and Cilium.
+
+AWS has none, because a re-created load balancer has another host name, even with Elastic IPs.
+"""
+
+
+def recommend_stable_addresses(federation: Federation, seen: Mapping[str, ClusterFacts]) -> Iterator[Note]:
+    """Yield one note for the joining datacenters whose new gateway address could need a command.
+
+    If the keeper can register addresses, a stable address of the primary is enough.
+    """
+    can_move = get_chart(federation).gateways.can_move and all(dc.has_keeper for dc in federation.datacenters)
+    exposed = [federation.primary] if can_move else federation.datacenters
+    names = [dc.name for dc in exposed if dc.name in seen and not seen[dc.name].marker and _can_address_change(dc)]
+    if names:
+        event = "the primary gets a new address during another fault" if can_move else "a gateway gets a new address"
+        yield Note(
+            f"if {event}, requests fail until you run meshkit federate. To prevent that for {', '.join(names)}, "
+            "set gatewayAddress to a DNS name, or reserve an address with gatewayAnnotations"
+        )
+
+
+def _can_address_change(datacenter: Datacenter) -> bool:
+    """Return whether a re-created load balancer would get another address. Ignore lab clusters."""
+    is_reserved = any(key.endswith(RESERVING_ANNOTATIONS) for key in datacenter.gateway_annotations)
+    is_real = bool(datacenter.load_balancer) and datacenter.platform != "lab"
+    return is_real and gateway_service.is_from_service(datacenter) and not is_reserved

@@ -12,7 +12,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.common_values import upstream_ports
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, probe_service
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import PORTS_ANNOTATION, Pair
 from meshkit.mesh.federation.probe_targets import mesh_runs

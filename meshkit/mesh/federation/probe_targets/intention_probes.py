@@ -15,7 +15,7 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import ANY, Intention
 from meshkit.mesh.consul.consul_names import probe_service
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import Pair
 from meshkit.mesh.federation.probe_targets.mesh_discovery import TIMEOUT_S, MeshView

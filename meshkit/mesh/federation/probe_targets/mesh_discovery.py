@@ -16,7 +16,7 @@ from meshkit.clusters.backends.client_protocols import Consul, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul import gateway_service
 from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE
-from meshkit.mesh.federation import advertised_address, consul_access
+from meshkit.mesh.federation import consul_connections, mesh_components
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.regions import detect_region, get_min_rtts
 
@@ -81,7 +81,7 @@ def discover_mesh(context: Context, *, catalogs: bool = True) -> MeshView:
     calls: dict[tuple[str, str], Sequence[Callable[[], Any]]] = {
         ("mesh", ""): create_calls(context, _read_mesh),
         ("certificate", ""): [
-            partial(consul_access.read_ca_certificate, context.state, dc, context.kube) for dc in datacenters
+            partial(consul_connections.read_ca_certificate, context.state, dc, context.kube) for dc in datacenters
         ],
         **{("gateway", dc.name): [partial(_get_gateway_address, context, dc)] for dc in datacenters},
         **{("region", dc.name): [partial(detect_region, context, dc)] for dc in datacenters},
@@ -139,7 +139,7 @@ def _read_mesh(consul: Consul) -> _Mesh:
 
 def _get_gateway_address(context: Context, dc: Datacenter) -> Address | None:
     service = context.kube[dc.name].get(Ref("Service", GATEWAY_SERVICE, dc.namespace))
-    address = advertised_address.read(context.kube[dc.name], dc, service)
+    address = mesh_components.read_gateway_address(context.kube[dc.name], dc, service)
     return (address, dc.gateway_port) if address else None
 
 

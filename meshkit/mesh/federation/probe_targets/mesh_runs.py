@@ -22,7 +22,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.consul.common_values import upstream_ports
 from meshkit.mesh.consul.consul_names import HTTPS_PORT, SERVER_API, probe_service, service_sni
 from meshkit.mesh.consul.intention_owners import Owner
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import temporary_intentions
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.mesh_request import Pair
 from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh

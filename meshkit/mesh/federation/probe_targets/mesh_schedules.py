@@ -23,10 +23,10 @@ from meshkit.deploy import helm_releases
 from meshkit.mesh.consul.common_values import upstream_ports
 from meshkit.mesh.consul.consul_names import SERVER_API
 from meshkit.mesh.consul.intention_owners import SCHEDULE, Owner
-from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.datacenter_values import schedule_values
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.probes.control import agent_config_maps, agent_program, agent_reader, schedule_release
@@ -128,7 +128,7 @@ def _list_gateway_probes(*parts: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _set_addresses(context: Context, probes: Sequence[dict[str, Any]]) -> None:
-    addresses = releases.get_gateway_addresses(context) or {}
+    addresses = mesh_releases.get_gateway_addresses(context) or {}
     for probe in probes:
         name = parse_probe(probe).series.destination
         if name in addresses:

@@ -12,19 +12,18 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation import runner, state_directory
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.markers import read_marker
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.rotation import catalog, due
+from meshkit.mesh.federation.rotation import rotation_plans
 from meshkit.mesh.federation.runner import STEPS
-from meshkit.mesh.federation.state import unfinished
 
 KEPT_SECRETS = (
     "copies of the removed clusters' secrets stay valid, some for over five years. "
-    f"To revoke them, run: meshkit rotate {' '.join(unfinished.ORDER)}"
+    f"To revoke them, run: meshkit rotate {' '.join(state_directory.ROTATION_ORDER)}"
 )
 
 
@@ -77,7 +76,7 @@ def require_state(context: Context) -> None:
 
 
 def _replace_secrets(context: Context) -> None:
-    runner.run(context, catalog.choose_steps(context, unfinished.find_due(context.state)))
+    runner.run(context, rotation_plans.choose_steps(context, state_directory.find_due(context.state)))
 
 
 def remove_from_federation(  # noqa: PLR0913 - the options of the command, and the work of higher layers
@@ -106,12 +105,12 @@ def remove_from_federation(  # noqa: PLR0913 - the options of the command, and t
         teardown.remove_datacenters(context, cleared, lambda dc: f"{command} --skip {dc.name}", remove_users)
     teardown.remove_wan_members(context, plan.datacenters)
     smaller = context.limit_to(*remaining)
-    is_continued = all(map(state.is_leaving, plan.names)) and unfinished.find_due(state)
+    is_continued = all(map(state.is_leaving, plan.names)) and state_directory.find_due(state)
     for name in plan.names:
         state.mark_leaving(name)
     try:
         if not keep_secrets and not is_continued:
-            due.mark(smaller, removed=plan.names)
+            rotation_plans.mark_due(smaller, removed=plan.names)
         # The step trust also saves the smaller federation.
         runner.run(smaller, [step for step in STEPS if step.name != "preflight"])
         for name in plan.names:

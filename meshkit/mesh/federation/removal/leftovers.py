@@ -15,10 +15,10 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
-from meshkit.mesh.federation import components, markers
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation import markers, mesh_components
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.removal import teardown
 from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE
 
@@ -53,7 +53,7 @@ def report_installation(context: Context) -> Iterator[None]:
     except MeshkitError as error:
 
         def is_unfinished(dc: Datacenter) -> bool:
-            is_complete = dc.name in members and components.has_object(context, dc, "Deployment", PROBE)
+            is_complete = dc.name in members and mesh_components.has_object(context, dc, "Deployment", PROBE)
             return not is_complete and not _is_adopted(context, dc)
 
         found = _read_all(is_unfinished, _get_members(context), error)

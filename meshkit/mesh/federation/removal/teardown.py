@@ -1,12 +1,18 @@
 """Remove a federation, or some of its datacenters, from the clusters.
 
-The marker is deleted last, so that the next run can finish an interrupted removal. Namespaces remain if meshkit did not
-create them, or if they contain other objects.
+The user approves the list of deleted data first. Namespaces remain if meshkit did not create them, or if they contain
+other objects.
+
+meshkit deletes only a Consul that belongs to this federation, as the marker shows. The marker is created first and
+deleted last, so that the next run can finish an interrupted removal. If a cluster has Consul but no marker, the
+marker was lost, an adoption was interrupted, or the context refers to another cluster. meshkit recognizes Helm
+releases that it installed itself, but releases from GitOps need a new marker first.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+import shlex
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -14,19 +20,30 @@ from functools import partial
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Progress, Started
 from meshkit.base.kubernetes import MANAGED_SELECTOR, kubectl
+from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters import own_namespaces
+from meshkit.clusters import deletion_plans, own_namespaces
 from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.protected_objects import CLAIM, is_own_secret
 from meshkit.deploy import helm_releases
-from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR, SERVER_SETTINGS, SERVERS
-from meshkit.mesh.federation import server_policy
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.consul.consul_names import (
+    CONSUL_RELEASE,
+    GATEWAY,
+    GATEWAY_SELECTOR,
+    PROBE,
+    SERVER_SELECTOR,
+    SERVER_SETTINGS,
+    SERVERS,
+)
+from meshkit.mesh.federation import markers, server_policy
+from meshkit.mesh.federation.charts.chart_choice import get_chart
+from meshkit.mesh.federation.charts.official import official_removal, stale_resources
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import forwarding, forwarding_state
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP, LEASE
-from meshkit.mesh.federation.removal import deleted_data, ownership
+from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
+from meshkit.mesh.federation.markers import Marker
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP, LEASE
 from meshkit.probes.control import schedule_release
-from meshkit.probes.control.agent_names import PROBES_OBJECTS
+from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS, SCHEDULE_RELEASE
 
 TASK = "remove"
 GITOPS_HINT = (
@@ -88,7 +105,7 @@ def check_removal(context: Context, datacenters: tuple[Datacenter, ...]) -> None
 
     def check(dc: Datacenter) -> None:
         try:
-            ownership.check_ownership(context, dc, suggest_skipping(dc))
+            _check_ownership(context, dc, suggest_skipping(dc))
         except UnreachableError as error:
             error.hint = f"{UNREACHABLE_HINT}: {suggest_skipping(dc)}"
             raise
@@ -121,7 +138,7 @@ def remove_datacenters(
     """
 
     def check(context: Context, dc: Datacenter) -> None:
-        ownership.check_ownership(context, dc, get_alternative(dc))
+        _check_ownership(context, dc, get_alternative(dc))
 
     def run(work: Removal, dc: Datacenter, postponed: type[MeshkitError] = MeshkitError) -> MeshkitError | None:
         """Run ``work`` and return errors of type ``postponed``, which are raised after the other datacenters finish."""
@@ -175,7 +192,7 @@ def remove_wan_members(context: Context, gone: tuple[Datacenter, ...]) -> None:
 
 def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[str]:
     """Yield meshkit's objects that are still in a cluster, as kind/name."""
-    for ref in (*deleted_data.list_secrets(context, datacenter), *deleted_data.list_claims(context, datacenter)):
+    for ref in (*list_secrets(context, datacenter), *list_claims(context, datacenter)):
         yield str(ref)
     selections = (
         ("Service", MANAGED_SELECTOR),
@@ -197,14 +214,14 @@ def _remove_datacenter(context: Context, dc: Datacenter) -> None:
     if context.federation.gitops:
         # GitOps would install the releases again.
         context.wait(TASK, dc.name, lambda: _describe_gitops_workloads(context, dc), hint=GITOPS_HINT)
-    if forwarding_state.is_enabled(context, dc) and (commands := forwarding.disable(context, dc)):
+    if dns_configuration.is_forwarding_enabled(context, dc) and (commands := dns_forwarding.disable(context, dc)):
         context.observe(Note(f"to remove the zone consul from the cluster's DNS server, run:\n{commands}", dc.name))
     schedule_release.revoke_rights(context, dc)
-    for release in deleted_data.RELEASES:
+    for release in RELEASES:
         context.observe(Progress(TASK, f"uninstalling Helm release {release}", dc.name))
         helm_releases.uninstall(context, dc, release, hooks=False)
     get_chart(context.federation).removal.delete_remaining(context, dc)
-    for ref in (*deleted_data.list_claims(context, dc), *deleted_data.list_secrets(context, dc)):
+    for ref in (*list_claims(context, dc), *list_secrets(context, dc)):
         kube.delete(ref)
     for kind, selector in (("Service", MANAGED_SELECTOR), ("ConfigMap", PROBES_OBJECTS)):
         for found in kube.list(kind, dc.namespace, selector=selector):
@@ -256,3 +273,95 @@ def _remove_members(context: Context, dc: Datacenter, gone: Collection[str]) -> 
         return f"WAN members not removed yet: {', '.join(members)}" if members else ""
 
     context.wait(TASK, dc.name, pending, timeout_s=DELETION_TIMEOUT_S)
+
+
+RELEASES = (SCHEDULE_RELEASE, PROBE_RELEASE, CONSUL_RELEASE)
+"""A datacenter's releases in the order of their removal. Each one has the name of its chart."""
+
+
+def list_deletions(context: Context, datacenters: Iterable[Datacenter]) -> list[Deletion]:
+    """Return what ``teardown`` deletes in these datacenters. Skip unreachable clusters."""
+    return deletion_plans.collect(context, partial(_find_deletions, context), datacenters)
+
+
+def list_claims(context: Context, dc: Datacenter) -> list[Ref]:
+    """Return the volume claims of the servers, without those that another Consul release has left."""
+    listed = context.kube[dc.name].list_metadata(CLAIM, dc.namespace, selector=SERVER_SELECTOR)
+    own = (each for each in listed if each["labels"].get("release", CONSUL_RELEASE) == CONSUL_RELEASE)
+    return [Ref(CLAIM, each["name"], dc.namespace) for each in own]
+
+
+def list_secrets(context: Context, dc: Datacenter) -> list[Ref]:
+    """Return meshkit's Secrets, without the user's copies of them."""
+    listed = context.kube[dc.name].list_metadata("Secret", dc.namespace, selector=MANAGED_SELECTOR)
+    return [Ref("Secret", each["name"], dc.namespace) for each in listed if is_own_secret(each)]
+
+
+def _find_deletions(context: Context, dc: Datacenter) -> Iterator[Deletion]:
+    for ref in list_claims(context, dc):
+        yield Deletion(dc.name, CLAIM, ref.name, ref.namespace, why="Consul's data")
+    yield from get_chart(context.federation).removal.list_deletions(context, dc)
+    for release in RELEASES:
+        # The settings for a new installation go with the datacenter.
+        yield from (replace(each, is_final=True) for each in helm_releases.plan_uninstall(context, dc, release))
+    yield from own_namespaces.plan_deletion(context, dc.name, dc.namespace)
+
+
+MAX_NAMES = 3
+
+
+def _check_ownership(context: Context, dc: Datacenter, alternative: str) -> None:
+    """Raise MeshkitError if the cluster's Consul does not belong to this datacenter of the federation.
+
+    ``alternative`` is the command or option that leaves the cluster unchanged.
+    """
+    marker = markers.read_marker(context.kube[dc.name], dc.namespace)
+    if marker is None:
+        _check_unmarked(context, dc, alternative)
+        return
+    if not _is_same_federation(context, marker):
+        text = f"the cluster belongs to another federation, {marker.federation}"
+    elif marker.datacenter != dc.name:
+        text = f"the cluster belongs to datacenter {marker.datacenter} of this federation"
+    else:
+        return
+    hint = f"check that {dc.context} is the right context, or leave the cluster unchanged: {alternative}"
+    raise MeshkitError(text, hint=hint, scope=dc.name)
+
+
+def _is_same_federation(context: Context, marker: Marker) -> bool:
+    """Return whether the marker belongs to this federation. Compare names if the state directory is missing."""
+    identity = context.state.identity()
+    if identity is None:
+        return marker.federation == context.federation.name
+    return marker.federation_id == identity.id
+
+
+def _check_unmarked(context: Context, dc: Datacenter, alternative: str) -> None:
+    """Raise MeshkitError if a cluster without a marker has a Consul installation that is not from meshkit."""
+    release = context.helm(dc.name).release(CONSUL_RELEASE, dc.namespace)
+    if release and helm_releases.is_installed_by_meshkit(release):
+        return
+    found = ([f"Helm release {CONSUL_RELEASE}"] if release else []) + list(_find_consul(context, dc))
+    if found:
+        federation = context.federation
+        clusters = shlex.join(f"{each.name}={each.context}" for each in federation.datacenters)
+        command = f"meshkit federate {clusters} --federation {federation.name}"
+        mark = f"mark this Consul if it belongs to the federation: {command}. Otherwise " if federation.gitops else ""
+        raise MeshkitError(
+            f"the cluster has a Consul installation without a marker of federation {federation.name}: "
+            f"{official_removal.format_names(found, MAX_NAMES)}",
+            hint=f"{mark}leave the cluster unchanged: {alternative}",
+            scope=dc.name,
+        )
+
+
+def _find_consul(context: Context, dc: Datacenter) -> Iterator[str]:
+    """Yield Consul servers in all namespaces, and Consul's data in the datacenter's namespace.
+
+    Servers in other namespaces matter, because the removal also deletes cluster-wide objects.
+    """
+    kube = context.kube[dc.name]
+    for servers in kube.list("StatefulSet", selector=SERVER_SELECTOR):
+        yield f"StatefulSet {servers['metadata']['namespace']}/{servers['metadata']['name']}"
+    yield from stale_resources.list_data(kube, dc.namespace)

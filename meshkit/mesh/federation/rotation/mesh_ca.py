@@ -20,15 +20,15 @@ from meshkit.base.model.changes import Change
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul.consul_names import probe_service
-from meshkit.mesh.federation.backup.create import STEP as BACKUP
-from meshkit.mesh.federation.certificates import list_certificates
+from meshkit.mesh.federation import state_directory
+from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.certificate_list import list_certificates
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.rotation.replacement import CHECK, save_secrets_everywhere
+from meshkit.mesh.federation.rotation.secret_replacement import CHECK, save_secrets_everywhere
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.pki import certs
 
-TASK = unfinished.MESH_CA
+TASK = state_directory.MESH_CA_ROTATION
 SKEW = timedelta(minutes=1)
 """The time by which Consul backdates the certificates of proxies (``agent/connect/ca/provider_consul.go``)."""
 

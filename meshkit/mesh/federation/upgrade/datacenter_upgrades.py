@@ -18,15 +18,14 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
-from meshkit.mesh.federation import shared_state
-from meshkit.mesh.federation.backup import create
-from meshkit.mesh.federation.charts.choice import get_chart
-from meshkit.mesh.federation.components import SERVERS
+from meshkit.mesh.federation import backup_creation, shared_state
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import programs, releases, workloads
-from meshkit.mesh.federation.steps import verify
-from meshkit.mesh.federation.steps.datacenters import update_consul, verify_datacenters
-from meshkit.mesh.federation.upgrade import plan, route
+from meshkit.mesh.federation.install import mesh_releases, mesh_workloads, probe_programs
+from meshkit.mesh.federation.mesh_components import SERVERS
+from meshkit.mesh.federation.steps import verify_step
+from meshkit.mesh.federation.steps.datacenter_step import update_consul, verify_datacenters
+from meshkit.mesh.federation.upgrade import upgrade_plan, upgrade_route
 from meshkit.mesh.federation.upgrade_commands import format_command
 
 TASK = "upgrade"
@@ -44,8 +43,10 @@ def check_health(context: Context, moves: Sequence[DatacenterUpgrade] = ()) -> N
     versions = {each.consul for move in moves for each in (*move.stops, move.target)}
     begun = [dc for dc in context.clusters if dc.consul_version in versions]
     try:
-        context.each(lambda dc: workloads.wait_until_ready(context, TASK, dc, *workloads.get_workloads(context)), begun)
-        verify.verify_pairs(
+        context.each(
+            lambda dc: mesh_workloads.wait_until_ready(context, TASK, dc, *mesh_workloads.get_workloads(context)), begun
+        )
+        verify_step.verify_pairs(
             replace(context, timeout_s=min(context.timeout_s, HEALTH_TIMEOUT_S)), context.federation.pairs
         )
     except MeshkitError as error:
@@ -64,13 +65,13 @@ def upgrade_all(context: Context, moves: Sequence[DatacenterUpgrade], *, force: 
     """
     target = moves[0].target
     remaining = moves
-    for stop in route.list_stops(moves):
+    for stop in upgrade_route.list_stops(moves):
         names = {move.datacenter.name for move in moves if stop in move.stops}
-        leg = [move for move in plan.read_moves(context, stop) if move.datacenter.name in names]
+        leg = [move for move in upgrade_plan.read_moves(context, stop) if move.datacenter.name in names]
         context = _upgrade_groups(context, leg, target, force=force)
         if not force:
-            create.save_automatic_backup(context)
-        remaining = plan.read_moves(context, target)
+            backup_creation.save_automatic_backup(context)
+        remaining = upgrade_plan.read_moves(context, target)
     context = _upgrade_groups(context, remaining, target, force=force)
     chart = get_chart(context.federation)
     context = replace(context, federation=chart.upgrades.complete(context.federation, target))
@@ -87,7 +88,7 @@ def _upgrade_groups(
     # An interrupted run may have left servers of the series before, which the StatefulSet no longer shows.
     leaving = [move.datacenter for move in moves if not versions.can_go_back(move.before.consul, move.target.consul)]
     if not force:
-        context.each(lambda dc: workloads.wait_until_ready(context, TASK, dc, SERVERS), leaving)
+        context.each(lambda dc: mesh_workloads.wait_until_ready(context, TASK, dc, SERVERS), leaving)
     run = _Upgrade(context, {move.datacenter.name: move for move in moves}, final, force)
     roll_out(context, run.apply, [move.datacenter for move in moves], prepare=run.prepare, verify=run.verify)
     return run.context
@@ -150,16 +151,16 @@ class _Upgrade:
 def _upgrade_datacenter(context: Context, move: DatacenterUpgrade) -> None:
     """Upgrade both Helm releases of a datacenter and wait for its workloads."""
     datacenter = move.wanted
-    addresses = releases.require_gateway_addresses(context)
+    addresses = mesh_releases.require_gateway_addresses(context)
     if not move.is_done:
         text = f"upgrading Consul from {move.before.consul} to {move.target.consul}"
         context.observe(Progress(TASK, text, datacenter.name))
     update_consul(context, TASK, datacenter, addresses)
-    probe = releases.create_probe_spec(context, datacenter)
-    programs.create_config_maps(context, datacenter, probe)
-    releases.install(context, TASK, datacenter, probe)
-    workloads.wait_until_ready(context, TASK, datacenter, *workloads.get_workloads(context))
-    programs.delete_old_archives(context, datacenter)
+    probe = mesh_releases.create_probe_spec(context, datacenter)
+    probe_programs.create_config_maps(context, datacenter, probe)
+    mesh_releases.install(context, TASK, datacenter, probe)
+    mesh_workloads.wait_until_ready(context, TASK, datacenter, *mesh_workloads.get_workloads(context))
+    probe_programs.delete_old_archives(context, datacenter)
 
 
 def _replace_datacenters(federation: Federation, moves: Sequence[DatacenterUpgrade]) -> Federation:

@@ -21,11 +21,9 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.files import spool
 from meshkit.base.files.inputs import MIB, read_passphrase
 from meshkit.cli.terminal import ask_backup_passphrase
-from meshkit.mesh.federation.backup import archive, encryption
-from meshkit.mesh.federation.backup.archive import Backup
-from meshkit.mesh.federation.backup.create import create_backup
-from meshkit.mesh.federation.backup.secret_files import create_file, read_backup, read_file
-from meshkit.mesh.federation.backup.verification import is_complete, verify
+from meshkit.mesh.federation import backup_archive
+from meshkit.mesh.federation.backup_archive import Backup, create_file, is_complete, read_backup, read_file, verify
+from meshkit.mesh.federation.backup_creation import create_backup
 
 PASSPHRASE = b"correct horse"
 
@@ -90,7 +88,7 @@ def test_format_is_one_message_with_a_tar_archive(backup: Backup) -> None:
     snapshot = os.urandom(MIB + 7)
     content = bytes(replace(backup, snapshots={"aks": snapshot}).dump(PASSPHRASE))
     magic, salt, nonce = content[:17], content[17:33], content[33:45]
-    cipher = AESGCM(Scrypt(salt=salt, length=32, **archive.SCRYPT).derive(PASSPHRASE))
+    cipher = AESGCM(Scrypt(salt=salt, length=32, **backup_archive.SCRYPT).derive(PASSPHRASE))
     packed = io.BytesIO()
     with (
         tarfile.open(fileobj=io.BytesIO(cipher.decrypt(nonce, content[45:], magic))) as source,
@@ -146,9 +144,9 @@ def test_newer_format_is_refused_by_name() -> None:
 @pytest.mark.parametrize(
     ("module", "limit", "expected"),
     [
-        (encryption, "MAX_BYTES", "the backup is larger than 2 bytes"),
-        (archive, "MAX_STATE_BYTES", "the state in the backup is larger than 2 bytes"),
-        (archive, "MAX_FILES", "more than 2 files"),
+        (backup_archive, "MAX_BYTES", "the backup is larger than 2 bytes"),
+        (backup_archive, "MAX_STATE_BYTES", "the state in the backup is larger than 2 bytes"),
+        (backup_archive, "MAX_FILES", "more than 2 files"),
     ],
 )
 def test_error_names_the_limit(

@@ -8,8 +8,8 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.backup.archive import Backup
-from meshkit.mesh.federation.backup.create import KEPT, STEP, create_backup
+from meshkit.mesh.federation.backup_archive import Backup
+from meshkit.mesh.federation.backup_creation import KEPT, STEP, create_backup
 
 
 def test_unreachable_datacenter_is_missing(mesh: FakeFederation) -> None:

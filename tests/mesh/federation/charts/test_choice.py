@@ -11,9 +11,9 @@ import pytest
 
 import meshkit
 from fakes.federation import described
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.charts.light.chart import LIGHT
-from meshkit.mesh.federation.charts.official.chart import OFFICIAL
+from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
 
 SOURCE = Path(meshkit.__file__).parent
 KINDS = {"LIGHT_CHART", "OFFICIAL_CHART", "light", "hashicorp"}
@@ -21,13 +21,13 @@ IMPLEMENTATIONS = ("meshkit.mesh.federation.charts.light", "meshkit.mesh.federat
 
 EXCEPTIONS = {
     "base/model/federation.py": "defines the property with which get_chart chooses",
-    "mesh/federation/mesh_yaml/consul_chart.py": "validates the user's choice of a chart",
-    "mesh/federation/mesh_yaml/template.py": "shows the default version as an example",
-    "mesh/federation/state/state_files.py": "reads a stored choice",
-    "mesh/federation/desired/merge.py": "merges the user's version and values before a chart is chosen",
-    "mesh/federation/removal/ownership.py": "looks for any Consul, which may be from the other chart",
+    "mesh/federation/mesh_yaml/mesh_file.py": "validates the user's choice of a chart",
+    "mesh/federation/mesh_yaml/mesh_template.py": "shows the default version as an example",
+    "mesh/federation/state_files.py": "reads a stored choice",
+    "mesh/federation/desired/settings_merge.py": "merges the user's version and values before a chart is chosen",
+    "mesh/federation/removal/teardown.py": "looks for any Consul, which may be from the other chart",
     "api/adoption.py": "adopts only the official chart",
-    "mesh/federation/desired/defaults.py": "chooses the default chart, unless pods need the official one",
+    "mesh/federation/desired/default_settings.py": "chooses the default chart, unless pods need the official one",
 }
 """The files outside ``federation/charts`` that may name a chart, and why."""
 
@@ -77,7 +77,7 @@ def test_only_charts_and_exceptions_ask_for_chart():
         "create(official=True)",
         "federation.chart == OFFICIAL_CHART",
         "federation.chart in ('', 'light')",
-        "from meshkit.mesh.federation.charts.official.chart import OFFICIAL",
+        "from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL",
         "from meshkit.mesh.federation.charts import light",
     ],
 )

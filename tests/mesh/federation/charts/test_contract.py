@@ -23,12 +23,12 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.mesh.consul import config_entries, consul_names
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import compare_and_set, components, datacenter_values, manifests, runner
-from meshkit.mesh.federation.charts.choice import get_chart
-from meshkit.mesh.federation.charts.description import read_chart
-from meshkit.mesh.federation.charts.interface import ConsulChart
-from meshkit.mesh.federation.install import upgrade_target
-from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
+from meshkit.mesh.federation import datacenter_values, entry_store, mesh_components, mesh_manifests, runner
+from meshkit.mesh.federation.charts.chart_choice import get_chart
+from meshkit.mesh.federation.charts.chart_description import read_chart
+from meshkit.mesh.federation.charts.chart_interface import ConsulChart
+from meshkit.mesh.federation.state_files import TOKEN_NAMES, FederationSecrets
+from meshkit.mesh.federation.upgrade import upgrade_plan
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
 FEDERATIONS = {"light": described(), "official": officially(described())}
@@ -88,7 +88,7 @@ def test_source_has_chart_of_federation(chart, federation, tmp_path):
 
 def test_workloads_are_rendered_and_select_their_pods(chart, rendered):
     *own, last = chart.pods.workloads
-    assert last is components.PROBES
+    assert last is mesh_components.PROBES
     found = {(each["kind"], each["metadata"]["name"]): each for each in rendered}
     for workload in own:
         labels = found[workload.kind, workload.name]["spec"]["template"]["metadata"]["labels"]
@@ -115,7 +115,7 @@ def test_server_api_comes_from_chart_or_from_meshkit(chart, datacenter, rendered
 
 
 def test_cluster_gets_exactly_the_secrets_that_values_name(chart, federation, datacenter, values):
-    created = manifests.create_secrets(datacenter, "CA", ("C", PrivateKey("K")), SECRETS, chart.tokens)
+    created = mesh_manifests.create_secrets(datacenter, "CA", ("C", PrivateKey("K")), SECRETS, chart.tokens)
     named = {*find_secret_names(values), *find_secret_names(datacenter_values.probe_values(federation, datacenter, ""))}
     assert {secret["metadata"]["name"] for secret in created} == named
 
@@ -170,7 +170,7 @@ def test_upgrade_changes_consul_version(chart, world, federation):
         chart.upgrades.resolve_target(world.context(), consul="", chart="", path="")
     target = chart.upgrades.resolve_target(world.context(), consul="2.0.3", chart="", path="")
     assert bool(target.chart) == chart.selects_consul
-    moved = tuple(upgrade_target.apply_target(federation, dc, target) for dc in federation.datacenters)
+    moved = tuple(upgrade_plan.apply_target(federation, dc, target) for dc in federation.datacenters)
     upgraded = chart.upgrades.complete(replace(federation, datacenters=moved), target)
     assert {chart.values.get_consul_version(upgraded, dc) for dc in upgraded.datacenters} == {"2.0.3"}
     running = InstalledVersion("2.0.3", upgraded.chart_version, 2)
@@ -181,7 +181,7 @@ def test_store_writes_entry_to_consul(chart, installed):
     context = installed.context()
     wanted = Intention("web", "api", "allow")
     store = chart.config_entries.create_store(context)
-    assert compare_and_set.rewrite(store, lambda _, entry: config_entries.with_intention(entry, wanted), ["api"])
+    assert entry_store.rewrite(store, lambda _, entry: config_entries.with_intention(entry, wanted), ["api"])
     assert wanted in config_entries.intentions(context.consul("aks").config_entries(config_entries.INTENTIONS))
 
 
@@ -199,5 +199,5 @@ def test_gateways_and_probes_restart_in_restore(chart, installed):
     clients = list(chart.installation.list_clients(context, context.federation.primary))
     assert chart.pods.reload_ca == (not clients)
     restarted = [*clients, *chart.pods.restarted_after_restore]
-    assert [restarted.count(each) for each in (components.GATEWAYS, components.PROBES)] == [1, 1]
+    assert [restarted.count(each) for each in (mesh_components.GATEWAYS, mesh_components.PROBES)] == [1, 1]
     assert all(context.kube["aks"].get(Ref(each.kind, each.name, "consul")) for each in restarted)

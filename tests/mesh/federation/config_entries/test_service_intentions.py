@@ -12,8 +12,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError, MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import compare_and_set
-from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation import entry_store, user_intentions
 
 ALLOW = Intention("web", "api", "allow")
 DENY = Intention("web", "api", "deny")
@@ -27,24 +26,24 @@ def read_entries(mesh: FakeFederation, datacenter: str = "aks") -> list[dict[str
 
 
 def test_write_waits_for_all_datacenters(mesh: FakeFederation) -> None:
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     for name in ("aks", "eks"):
         assert [e["Name"] for e in read_entries(mesh, name)] == ["*", "api"]
-    assert service_intentions.list_intentions(mesh.context()) == (ALLOW, DEFAULT)
+    assert user_intentions.list_intentions(mesh.context()) == (ALLOW, DEFAULT)
 
 
 @pytest.mark.parametrize("wanted", [ALLOW, DENY, Intention("*", "api", "allow"), Intention("web", "*", "allow")])
 def test_write_does_not_change_existing_intention(mesh: FakeFederation, wanted: Intention) -> None:
-    assert service_intentions.write(mesh.context(), wanted) is True
+    assert user_intentions.write(mesh.context(), wanted) is True
     before = read_entries(mesh)
-    assert service_intentions.write(mesh.context(), wanted) is False
+    assert user_intentions.write(mesh.context(), wanted) is False
     assert read_entries(mesh) == before
 
 
 def test_deny_replaces_allow(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
-    service_intentions.write(mesh.context(), DENY)
-    assert service_intentions.list_intentions(mesh.context()) == (DENY, DEFAULT)
+    user_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), DENY)
+    assert user_intentions.list_intentions(mesh.context()) == (DENY, DEFAULT)
 
 
 def test_write_keeps_other_sources_and_fields(mesh: FakeFederation) -> None:
@@ -52,7 +51,7 @@ def test_write_keeps_other_sources_and_fields(mesh: FakeFederation) -> None:
     mesh.context().consul("aks").write_config_entry(
         {"Kind": KIND, "Name": "api", "Sources": [theirs], "Meta": {"owner": "team"}}
     )
-    service_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), ALLOW)
     (entry,) = [e for e in read_entries(mesh) if e["Name"] == "api"]
     assert entry["Meta"] == {"owner": "team"}
     assert {s["Name"] for s in entry["Sources"]} == {"batch", "web"}
@@ -65,19 +64,19 @@ def test_write_keeps_http_permissions(mesh: FakeFederation, wanted: Intention) -
     mesh.context().consul("aks").write_config_entry({"Kind": KIND, "Name": "api", "Sources": [source]})
     before = read_entries(mesh)
     with pytest.raises(MeshkitError, match="the intention from web to api, because it has HTTP permissions") as raised:
-        service_intentions.write(mesh.context(), wanted)
+        user_intentions.write(mesh.context(), wanted)
     assert raised.value.hint
     assert read_entries(mesh) == before
-    assert service_intentions.list_intentions(mesh.context()) == (Intention("web", "api", "permissions"), DEFAULT)
+    assert user_intentions.list_intentions(mesh.context()) == (Intention("web", "api", "permissions"), DEFAULT)
 
 
 def test_unknown_service_is_noted(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), Intention("mesh-probe-aks", "apii", "allow"))
+    user_intentions.write(mesh.context(), Intention("mesh-probe-aks", "apii", "allow"))
     assert [e for e in mesh.events if isinstance(e, Note)] == [Note("no datacenter has a service apii yet")]
 
 
 def test_service_of_another_datacenter_is_not_noted(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), Intention("*", "mesh-probe-eks", "allow"))
+    user_intentions.write(mesh.context(), Intention("*", "mesh-probe-eks", "allow"))
     assert [e for e in mesh.events if isinstance(e, Note)] == []
 
 
@@ -86,15 +85,15 @@ def test_missing_replication_is_an_error(mesh: FakeFederation, monkeypatch: pyte
     with pytest.raises(
         DeadlineError, match=r"^eks: timed out after 60 s: intention not replicated from the primary yet$"
     ):
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
 
 
 def test_remove_deletes_entry_with_last_intention(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
-    service_intentions.write(mesh.context(), Intention("batch", "api", "deny"))
-    assert service_intentions.remove(mesh.context(), "web", "api") is True
-    assert service_intentions.list_intentions(mesh.context()) == (Intention("batch", "api", "deny"), DEFAULT)
-    assert service_intentions.remove(mesh.context(), "batch", "api") is True
+    user_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), Intention("batch", "api", "deny"))
+    assert user_intentions.remove(mesh.context(), "web", "api") is True
+    assert user_intentions.list_intentions(mesh.context()) == (Intention("batch", "api", "deny"), DEFAULT)
+    assert user_intentions.remove(mesh.context(), "batch", "api") is True
     assert [e["Name"] for e in read_entries(mesh)] == ["*"]
 
 
@@ -122,59 +121,59 @@ def create_write(name: str) -> Callable[[FakeConsul], object]:
 @pytest.mark.parametrize("exists", [False, True], ids=["the first intention", "one more intention"])
 def test_write_keeps_concurrent_intention(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, exists: bool) -> None:  # noqa: FBT001 - a row
     if exists:
-        service_intentions.write(mesh.context(), Intention("first", "api", "allow"))
+        user_intentions.write(mesh.context(), Intention("first", "api", "allow"))
     insert_calls(monkeypatch, "write_config_entry", [create_write("second")])
-    assert service_intentions.write(mesh.context(), ALLOW) is True
-    assert {i.source for i in service_intentions.list_intentions(mesh.context())} == {"second", "web", "*"}
+    assert user_intentions.write(mesh.context(), ALLOW) is True
+    assert {i.source for i in user_intentions.list_intentions(mesh.context())} == {"second", "web", "*"}
 
 
 def test_write_reports_no_change_after_concurrent_write(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     insert_calls(monkeypatch, "write_config_entry", [create_write("web")])
-    assert service_intentions.write(mesh.context(), ALLOW) is False
+    assert user_intentions.write(mesh.context(), ALLOW) is False
 
 
 def test_remove_keeps_concurrent_intention(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), ALLOW)
     both = {"Kind": KIND, "Name": "api", "Sources": [{"Name": n, "Action": "allow"} for n in ("web", "second")]}
     insert_calls(monkeypatch, "delete_config_entry", [lambda consul: consul.write_config_entry(both)])
-    assert service_intentions.remove(mesh.context(), "web", "api") is True
-    assert service_intentions.list_intentions(mesh.context()) == (Intention("second", "api", "allow"), DEFAULT)
+    assert user_intentions.remove(mesh.context(), "web", "api") is True
+    assert user_intentions.list_intentions(mesh.context()) == (Intention("second", "api", "allow"), DEFAULT)
 
 
 def test_remove_keeps_concurrently_replaced_entry(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("web", "first"):
-        service_intentions.write(mesh.context(), Intention(name, "api", "allow"))
+        user_intentions.write(mesh.context(), Intention(name, "api", "allow"))
     insert_calls(monkeypatch, "write_config_entry", [create_write("third")])
-    assert service_intentions.remove(mesh.context(), "web", "api") is False
-    assert service_intentions.list_intentions(mesh.context()) == (Intention("third", "api", "allow"), DEFAULT)
+    assert user_intentions.remove(mesh.context(), "web", "api") is False
+    assert user_intentions.list_intentions(mesh.context()) == (Intention("third", "api", "allow"), DEFAULT)
 
 
 def test_write_gives_up_after_repeated_conflicts(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    insert_calls(monkeypatch, "write_config_entry", [create_write(f"s{n}") for n in range(compare_and_set.ATTEMPTS)])
+    insert_calls(monkeypatch, "write_config_entry", [create_write(f"s{n}") for n in range(entry_store.ATTEMPTS)])
     with pytest.raises(MeshkitError, match="another program keeps changing the intentions to api") as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert raised.value.hint
 
 
 @pytest.mark.parametrize(("source", "destination"), [("web", "api"), ("nobody", "*")])
 def test_remove_ignores_missing_intention(mesh: FakeFederation, source: str, destination: str) -> None:
     before = read_entries(mesh)
-    assert service_intentions.remove(mesh.context(), source, destination) is False
+    assert user_intentions.remove(mesh.context(), source, destination) is False
     assert read_entries(mesh) == before
 
 
 def test_default_deny_cannot_be_removed(mesh: FakeFederation) -> None:
     with pytest.raises(UsageError, match="can't remove the default-deny intention"):
-        service_intentions.remove(mesh.context(), "*", "*")
-    assert service_intentions.list_intentions(mesh.context()) == (DEFAULT,)
+        user_intentions.remove(mesh.context(), "*", "*")
+    assert user_intentions.list_intentions(mesh.context()) == (DEFAULT,)
 
 
 @pytest.mark.parametrize("name", ["*", "web", "Web2", "a", "a" * 64])
 def test_valid_service_names(name: str) -> None:
-    assert service_intentions.validate_service_name(name) == name
+    assert user_intentions.validate_service_name(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "a b", "web.api", "-web", "web-", "w*", "a" * 65, "web\n", "übung"])
 def test_invalid_service_names_are_refused(name: str) -> None:
     with pytest.raises(UsageError, match="is not a service name"):
-        service_intentions.validate_service_name(name)
+        user_intentions.validate_service_name(name)

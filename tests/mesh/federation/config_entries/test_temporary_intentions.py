@@ -11,8 +11,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
-from meshkit.mesh.federation import compare_and_set
-from meshkit.mesh.federation.config_entries import service_intentions, temporary_intentions
+from meshkit.mesh.federation import entry_store, temporary_intentions, user_intentions
 
 AKS, EKS = "mesh-probe-aks", "mesh-probe-eks"
 BOTH = {Intention(AKS, EKS, "allow"), Intention(EKS, AKS, "allow")}
@@ -31,7 +30,7 @@ def mesh(request: pytest.FixtureRequest, mesh: FakeFederation) -> FakeFederation
 
 def list_intentions(mesh: FakeFederation) -> set[Intention]:
     """Return all intentions except the default intention, which denies all requests."""
-    return set(service_intentions.list_intentions(mesh.context())) - {DEFAULT_DENY}
+    return set(user_intentions.list_intentions(mesh.context())) - {DEFAULT_DENY}
 
 
 def start_run(mesh: FakeFederation, lasts_s: float = 60.0) -> str:
@@ -83,16 +82,16 @@ def test_intentions_of_endless_run_expire_after_a_day(mesh: FakeFederation) -> N
 def test_remove_keeps_later_intention_of_user(mesh: FakeFederation, action: Any) -> None:
     owner = start_run(mesh)
     theirs = Intention(AKS, EKS, action)
-    assert service_intentions.write(mesh.context(), theirs) is True
+    assert user_intentions.write(mesh.context(), theirs) is True
     temporary_intentions.remove(mesh.context(), owner)
     assert list_intentions(mesh) == {theirs}
-    assert service_intentions.write(mesh.context(), theirs) is False
+    assert user_intentions.write(mesh.context(), theirs) is False
 
 
 @pytest.mark.parametrize("action", ["allow", "deny"])
 def test_allow_keeps_earlier_intention_of_user(mesh: FakeFederation, action: Any) -> None:
     theirs = Intention(AKS, EKS, action)
-    service_intentions.write(mesh.context(), theirs)
+    user_intentions.write(mesh.context(), theirs)
     owner = start_run(mesh)
     assert list_intentions(mesh) == {theirs, Intention(EKS, AKS, "allow")}
     temporary_intentions.remove(mesh.context(), owner)
@@ -107,7 +106,7 @@ def test_concurrent_intention_is_kept(mesh: FakeFederation, monkeypatch: pytest.
 
     def overtaken(self: FakeConsul, *args: Any, **options: Any) -> Any:
         if waiting:
-            service_intentions.write(mesh.context(), waiting.pop())
+            user_intentions.write(mesh.context(), waiting.pop())
         return plain(self, *args, **options)
 
     monkeypatch.setattr(FakeConsul, method, overtaken)
@@ -128,11 +127,11 @@ def test_allow_gives_up_after_repeated_conflicts(mesh: FakeFederation, monkeypat
     monkeypatch.setattr(FakeConsul, "write_config_entry", lost)
     with pytest.raises(MeshkitError, match=f"another program keeps changing the intentions to {EKS}, {AKS}"):
         start_run(mesh)
-    assert tries == [0] * 2 * compare_and_set.ATTEMPTS
+    assert tries == [0] * 2 * entry_store.ATTEMPTS
 
 
 def test_other_entries_are_not_written(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), Intention("web", "api", "allow"))
+    user_intentions.write(mesh.context(), Intention("web", "api", "allow"))
     consul = mesh.context().consul("aks")
     before = [e for e in consul.config_entries(config_entries.INTENTIONS) if e["Name"] in ("api", "*")]
     temporary_intentions.remove(mesh.context(), start_run(mesh))

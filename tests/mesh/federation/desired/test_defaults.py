@@ -12,12 +12,12 @@ from fakes.federation import FakeFederation, described
 from fakes.kube import FakeCluster
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.desired import default_settings
 
 
 def resolve(world: FakeFederation) -> Federation:
     """Return the fake federation with resolved defaults."""
-    return defaults.resolve_defaults(world.context()).federation
+    return default_settings.resolve_defaults(world.context()).federation
 
 
 def remove_platforms(federation: Federation) -> Federation:

@@ -12,16 +12,16 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import consul_access, runner
-from meshkit.mesh.federation.desired import discover
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation import consul_connections, runner
+from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import preflight_step
 
 
 def test_discover_finds_federation_by_contexts(mesh: FakeFederation) -> None:
     """The contexts can have any names and any order."""
     kube = {"my-eks": mesh.clusters["eks"], "my-aks": mesh.clusters["aks"]}
-    found = discover.discover(kube, "consul").federation
+    found = federation_lookup.discover(kube, "consul").federation
     assert [(dc.name, dc.context, dc.primary) for dc in found.datacenters] == [
         ("aks", "my-aks", True),
         ("eks", "my-eks", False),
@@ -35,25 +35,25 @@ def test_discover_finds_configured_gateway_address(world: FakeFederation) -> Non
     own = replace(eks, gateway_address="192.0.2.10")
     world.federation = replace(world.federation, datacenters=(aks, own))
     runner.run(world.context())
-    found = discover.discover(world.clusters, "consul").federation
+    found = federation_lookup.discover(world.clusters, "consul").federation
     assert [dc.gateway_address for dc in found.datacenters] == ["", "192.0.2.10"]
 
 
 def test_clusters_without_federation_are_refused(world: FakeFederation) -> None:
     with pytest.raises(MeshkitError, match=r"^aks, eks: found no federation in namespace consul$") as raised:
-        discover.discover(world.clusters, "consul")
+        federation_lookup.discover(world.clusters, "consul")
     assert "--consul-namespace" in raised.value.hint
 
 
 def test_missing_datacenter_is_refused(mesh: FakeFederation) -> None:
     with pytest.raises(UsageError, match=r"^no contexts given for these datacenters of federation mesh: eks$"):
-        discover.discover({"aks": mesh.clusters["aks"]}, "consul")
+        federation_lookup.discover({"aks": mesh.clusters["aks"]}, "consul")
 
 
 def test_one_cluster_can_be_unreachable(mesh: FakeFederation) -> None:
     # If one cluster is unreachable, its context belongs to the only datacenter that was not found.
     mesh.clusters["eks"].faults.unreachable = True
-    found = discover.discover({"my-aks": mesh.clusters["aks"], "my-eks": mesh.clusters["eks"]}, "consul")
+    found = federation_lookup.discover({"my-aks": mesh.clusters["aks"], "my-eks": mesh.clusters["eks"]}, "consul")
     assert [(dc.name, dc.context) for dc in found.federation.datacenters] == [("aks", "my-aks"), ("eks", "my-eks")]
 
 
@@ -62,7 +62,7 @@ def test_partial_discovery_accepts_removed_datacenters(mesh: FakeFederation) -> 
     mesh.clusters["aks"].remove(Ref("ConfigMap", "meshkit-federation", "consul"))
     for named in (("aks", "eks"), ("eks",)):
         kube = {name: mesh.clusters[name] for name in named}
-        found = discover.discover(kube, "consul", partial=True)
+        found = federation_lookup.discover(kube, "consul", partial=True)
         assert [dc.name for dc in found.federation.datacenters] == ["eks"]
 
 
@@ -72,21 +72,23 @@ def test_clusters_of_two_federations_are_refused(mesh: FakeFederation, monkeypat
     other = FakeFederation(("gcp", "azure"))
     runner.run(other.context())
     with pytest.raises(UsageError, match="these clusters are in different federations: aks in mesh, gcp in mesh"):
-        discover.discover({"aks": mesh.clusters["aks"], "gcp": other.clusters["gcp"]}, "consul")
+        federation_lookup.discover({"aks": mesh.clusters["aks"], "gcp": other.clusters["gcp"]}, "consul")
 
 
 def test_credentials_are_read_from_primary(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     # Machines without a state directory need permission to read the primary's Secrets.
-    here = consul_access.read_credentials(mesh.state, mesh.federation, mesh.clusters)
+    here = consul_connections.read_credentials(mesh.state, mesh.federation, mesh.clusters)
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(mesh.state.path.parent / "none"))
-    there = consul_access.read_credentials(State("mesh"), mesh.federation, mesh.clusters)
+    there = consul_connections.read_credentials(State("mesh"), mesh.federation, mesh.clusters)
     assert there == here
     assert here.token.reveal() not in repr(here)
 
 
 def test_missing_credentials_are_reported(world: FakeFederation) -> None:
     with pytest.raises(MeshkitError, match=r"^aks: Secret meshkit-bootstrap-token does not exist or has no key token$"):
-        consul_access.read_credentials(world.state, Federation("mesh", world.federation.datacenters), world.clusters)
+        consul_connections.read_credentials(
+            world.state, Federation("mesh", world.federation.datacenters), world.clusters
+        )
 
 
 def test_ca_certificate_is_read_from_any_cluster(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,14 +97,14 @@ def test_ca_certificate_is_read_from_any_cluster(mesh: FakeFederation, monkeypat
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(mesh.state.path.parent / "none"))
     mesh.clusters["aks"].faults.unreachable = True
     eks = mesh.federation.secondaries[0]
-    assert consul_access.read_ca_certificate(State("mesh"), eks, mesh.clusters) == here
+    assert consul_connections.read_ca_certificate(State("mesh"), eks, mesh.clusters) == here
 
 
 def test_token_needs_reachable_primary(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(mesh.state.path.parent / "none"))
     mesh.clusters["aks"].faults.unreachable = True
     with pytest.raises(UnreachableError, match=r"^aks: can't connect to the API server$") as raised:
-        consul_access.read_credentials(State("mesh"), mesh.federation, mesh.clusters)
+        consul_connections.read_credentials(State("mesh"), mesh.federation, mesh.clusters)
     assert "the connection to the primary's cluster" in raised.value.hint
 
 
@@ -116,16 +118,16 @@ def test_secondary_cannot_become_primary(mesh: FakeFederation) -> None:
         dc["primary"] = dc["name"] == "eks"
     mesh.clusters["eks"].patch(ref, {"data": {"federation.json": json.dumps(layout)}})
     with pytest.raises(MeshkitError, match="the clusters of federation mesh have different primaries: aks, eks"):
-        discover.search(mesh.clusters.__getitem__, ["eks", "aks"], "consul", "")
+        federation_lookup.search(mesh.clusters.__getitem__, ["eks", "aks"], "consul", "")
     with pytest.raises(MeshkitError, match="eks: the cluster's primary datacenter is eks, not aks"):
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
 
 
 def test_timeout_names_context_and_has_hint(monkeypatch):
-    monkeypatch.setattr(discover, "TIMEOUT_S", 0.01)
+    monkeypatch.setattr(federation_lookup, "TIMEOUT_S", 0.01)
     over = threading.Event()
     try:
-        _, errors = discover.read_markers(lambda _: over.wait(), ["aks"], "consul")
+        _, errors = federation_lookup.read_markers(lambda _: over.wait(), ["aks"], "consul")
     finally:
         over.set()
     assert errors["aks"].message.startswith("aks: no response within")

@@ -16,8 +16,8 @@ from meshkit.base.model.federation_state import Candidate
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.desired import inventory
-from meshkit.mesh.federation.desired.inventory import Inventory
+from meshkit.mesh.federation.desired import cluster_inventory
+from meshkit.mesh.federation.desired.cluster_inventory import Inventory
 
 
 def put(world: FakeFederation, cluster: str, node: Manifest, **labels: str) -> None:
@@ -218,7 +218,7 @@ def test_missing_permission_is_reason(world: FakeFederation, resource: str) -> N
 def test_only_one_context_of_cluster_can_join(world: FakeFederation) -> None:
     # AKS creates a second context for administrators.
     taken = Inventory(lambda _: world.clusters["aks"], world.clock, "consul", timeout_s=10)
-    first, second = inventory.exclude_duplicates(taken.take([Candidate("aks"), Candidate("aks-admin")]))
+    first, second = cluster_inventory.exclude_duplicates(taken.take([Candidate("aks"), Candidate("aks-admin")]))
     assert first.can_join
     assert second.reason == "duplicate of context aks"
 
@@ -227,9 +227,9 @@ def test_known_or_joinable_context_is_preferred() -> None:
     aks = Candidate("aks", uid="1", reason="no permission to create secrets")
     admin, other = replace(aks, context="aks-admin", reason=""), replace(aks, context="aks-other", reason="")
     found = [aks, admin, other, Candidate("eks", uid="2"), Candidate("far"), Candidate("gone")]
-    assert inventory.find_duplicates(found) == {"aks": "aks-admin", "aks-other": "aks-admin"}
-    assert inventory.find_duplicates(found, ["aks", "eks"]) == {"aks-admin": "aks", "aks-other": "aks"}
-    assert [each.reason for each in inventory.exclude_duplicates(found)[:3]] == [
+    assert cluster_inventory.find_duplicates(found) == {"aks": "aks-admin", "aks-other": "aks-admin"}
+    assert cluster_inventory.find_duplicates(found, ["aks", "eks"]) == {"aks-admin": "aks", "aks-other": "aks"}
+    assert [each.reason for each in cluster_inventory.exclude_duplicates(found)[:3]] == [
         "no permission to create secrets",
         "",
         "duplicate of context aks-admin",
@@ -245,9 +245,9 @@ def test_all_clusters_that_cannot_join_are_listed() -> None:
         replace(fine, context="old", reason="Kubernetes v1.24.9 is not supported"),
         replace(fine, context="far", error="no response within 20 s"),
     ]
-    inventory.require_joinable(chosen[:2], "mesh")
+    cluster_inventory.require_joinable(chosen[:2], "mesh")
     with pytest.raises(MeshkitError, match="3 of the 5 clusters with these tags can't join mesh") as caught:
-        inventory.require_joinable(chosen, "mesh")
+        cluster_inventory.require_joinable(chosen, "mesh")
     assert caught.value.detail.splitlines() == [
         "gke: already in federation shop",
         "old: Kubernetes v1.24.9 is not supported",

@@ -9,7 +9,7 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.federation.desired import differences, merge
+from meshkit.mesh.federation.desired import federation_lookup, settings_merge
 
 AKS = Datacenter("aks", "aks", primary=True, servers=3, values={"server": {"logLevel": "debug"}})
 EKS = Datacenter("eks", "eks", gateways=2, gateway_port=8443)
@@ -88,43 +88,43 @@ def named(*clusters: str, primary: str = "", **options: Any) -> Federation:
 def test_options_change_only_given_settings(
     federation: Federation, given: dict[str, Any], expected: Federation
 ) -> None:
-    assert merge.resolve(federation, KNOWN, given) == expected
+    assert settings_merge.resolve(federation, KNOWN, given) == expected
 
 
 def test_new_federation_has_named_settings() -> None:
-    assert merge.resolve(named("aks", "eks"), None, {"servers": 3}) == named("aks", "eks")
+    assert settings_merge.resolve(named("aks", "eks"), None, {"servers": 3}) == named("aks", "eks")
 
 
 def test_file_replaces_all_settings_of_its_datacenters() -> None:
     plain = named("aks", "eks", servers=3)
-    assert merge.resolve(plain, KNOWN, None).datacenters == plain.datacenters
+    assert settings_merge.resolve(plain, KNOWN, None).datacenters == plain.datacenters
 
 
 def test_facts_about_cluster_stay() -> None:
     settled = {"api_server": "https://k8s.eks.example", "platform": "eks", "load_balancer": "nlb"}
     known = replace(KNOWN, datacenters=(AKS, replace(EKS, **settled)))
     named_now = named("aks", "eks", servers=3)
-    found = merge.resolve(named_now, known, None)
+    found = settings_merge.resolve(named_now, known, None)
     assert found.datacenters == (named_now.datacenters[0], replace(named_now.datacenters[1], **settled))
 
 
 def test_new_repository_keeps_chart_version() -> None:
     known = replace(KNOWN, chart_path="", chart_version="1.9.9")
     named_now = replace(named("aks"), chart="hashicorp", chart_repo="https://charts.example")
-    found = merge.resolve(named_now, known, {"chart_repo": "https://charts.example"})
+    found = settings_merge.resolve(named_now, known, {"chart_repo": "https://charts.example"})
     assert (found.chart_version, found.chart_repo) == ("1.9.9", "https://charts.example")
 
 
 def test_unnamed_datacenter_stays() -> None:
-    found = merge.resolve(named("aks", "gcp", servers=3), KNOWN, None)
+    found = settings_merge.resolve(named("aks", "gcp", servers=3), KNOWN, None)
     assert [dc.name for dc in found.datacenters] == ["aks", "eks", "gcp"]
     assert found.datacenters[1] == EKS
-    assert merge.find_unnamed(named("aks", "gcp"), KNOWN) == (EKS,)
+    assert settings_merge.find_unnamed(named("aks", "gcp"), KNOWN) == (EKS,)
 
 
 def test_new_datacenter_uses_namespace_of_federation() -> None:
     known = replace(KNOWN, datacenters=tuple(replace(dc, namespace="mesh") for dc in KNOWN.datacenters))
-    assert merge.resolve(named("aks", "gcp"), known, {}).datacenters[-1].namespace == "mesh"
+    assert settings_merge.resolve(named("aks", "gcp"), known, {}).datacenters[-1].namespace == "mesh"
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_new_datacenter_uses_namespace_of_federation() -> None:
 )
 def test_impossible_change_is_refused(federation: Federation, given: dict[str, Any] | None, line: str) -> None:
     with pytest.raises(UsageError) as raised:
-        merge.resolve(federation, KNOWN, given)
+        settings_merge.resolve(federation, KNOWN, given)
     assert raised.value.message == line
     assert raised.value.hint
 
@@ -183,7 +183,7 @@ UPGRADED = replace(
 
 
 def test_file_without_image_keeps_upgraded_version() -> None:
-    found = merge.resolve(BEFORE, UPGRADED, None)
+    found = settings_merge.resolve(BEFORE, UPGRADED, None)
     assert {dc.values["global"]["image"] for dc in found.datacenters} == {"docker.io/hashicorp/consul:1.22.8"}
     assert {dc.consul_version for dc in found.datacenters} == {"1.22.8"}
 
@@ -192,32 +192,34 @@ def test_file_with_other_version_is_refused() -> None:
     first, *others = BEFORE.datacenters
     other = replace(first, values={"global": {"image": "registry.example/consul:1.22.7"}})
     with pytest.raises(UsageError, match=r"registry\.example/consul:1\.22\.7, but the federation uses"):
-        merge.resolve(replace(BEFORE, datacenters=(other, *others)), UPGRADED, None)
+        settings_merge.resolve(replace(BEFORE, datacenters=(other, *others)), UPGRADED, None)
 
 
 @pytest.mark.parametrize("gitops", [False, True], ids=["which preflight judges", "by GitOps"])
 def test_new_chart_version_replaces_upgraded_version(*, gitops: bool) -> None:
     known = replace(UPGRADED, chart="hashicorp", chart_version="1.9.11", gitops=gitops)
     described = replace(BEFORE, chart="hashicorp", chart_version="2.0.3")
-    found = merge.resolve(described, known, None)
+    found = settings_merge.resolve(described, known, None)
     assert (found.chart_version, {dc.consul_version for dc in found.datacenters}) == ("2.0.3", {""})
-    again = merge.resolve(replace(described, chart_version="1.9.11"), known, None)
+    again = settings_merge.resolve(replace(described, chart_version="1.9.11"), known, None)
     assert (again.chart_version, {dc.consul_version for dc in again.datacenters}) == ("1.9.11", {"1.22.8"})
 
 
 def test_gitops_federation_uses_image_of_file() -> None:
     values = {"global": {"image": "registry.example/consul:1.22.9"}}
     described = replace(BEFORE, datacenters=tuple(replace(dc, values=values) for dc in BEFORE.datacenters))
-    found = merge.resolve(described, replace(UPGRADED, gitops=True), None)
+    found = settings_merge.resolve(described, replace(UPGRADED, gitops=True), None)
     assert [(dc.values, dc.consul_version) for dc in found.datacenters] == [(values, "")] * 2
 
 
 def test_new_light_chart_keeps_upgraded_version() -> None:
-    found = merge.resolve(replace(BEFORE, chart_path="/srv/light", chart_version="0.2.0"), UPGRADED, None)
+    found = settings_merge.resolve(replace(BEFORE, chart_path="/srv/light", chart_version="0.2.0"), UPGRADED, None)
     assert found.chart_path == "/srv/light"
     assert {dc.values["global"]["image"] for dc in found.datacenters} == {"docker.io/hashicorp/consul:1.22.8"}
 
 
 def test_changed_mapping_is_described_in_words(world) -> None:
     after = replace(world.federation, failover={"api": (), "web": ("eks", "aks")})
-    assert list(differences.describe(world.federation, after)) == ["failover: api, web (eks, aks) instead of none"]
+    assert list(federation_lookup.describe_differences(world.federation, after)) == [
+        "failover: api, web (eks, aks) instead of none"
+    ]

@@ -11,7 +11,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation.dns import configuration
+from meshkit.mesh.federation.dns import dns_configuration
 
 DC = Datacenter("aks", "aks")
 ROOT = ".:53 {\n    errors\n}\n"
@@ -57,22 +57,22 @@ def test_dns_servers_are_detected(
     for each in keys:
         features.add(cluster, each)
 
-    assert configuration.read(cluster, DC).setting.key == key
+    assert dns_configuration.read(cluster, DC).setting.key == key
 
 
 def test_unknown_dns_server_is_configured_by_users(cluster: FakeCluster) -> None:
-    assert (configuration.read(cluster, DC).name, configuration.read(cluster, DC).state) == ("other", "manual")
+    assert (dns_configuration.read(cluster, DC).name, dns_configuration.read(cluster, DC).state) == ("other", "manual")
 
 
 def test_config_map_for_imported_files_is_created_and_deleted(cluster: FakeCluster) -> None:
     cluster.put(config_map("coredns", Corefile=f"{ROOT}import custom/*.server\n"))
 
-    assert configuration.write(cluster, DC, enabled=True)
+    assert dns_configuration.write(cluster, DC, enabled=True)
     found = cluster.find(CUSTOM)
     assert found
     assert list(found["data"]) == ["meshkit.server"]
 
-    assert configuration.write(cluster, DC, enabled=False)
+    assert dns_configuration.write(cluster, DC, enabled=False)
     assert cluster.find(CUSTOM) is None
 
 
@@ -80,8 +80,8 @@ def test_other_keys_of_a_config_map_stay(cluster: FakeCluster) -> None:
     cluster.put(config_map("coredns", Corefile=f"{ROOT}import custom/*.server\n"))
     before = cluster.put(config_map("coredns-custom", **{"corp.server": "corp.example:53 {\n}\n"}))
 
-    configuration.write(cluster, DC, enabled=True)
-    configuration.write(cluster, DC, enabled=False)
+    dns_configuration.write(cluster, DC, enabled=True)
+    dns_configuration.write(cluster, DC, enabled=False)
 
     found = cluster.find(CUSTOM)
     assert found
@@ -98,12 +98,12 @@ def test_write_keeps_concurrent_changes(cluster: FakeCluster, monkeypatch: pytes
         return patch(ref, body, **options)
 
     monkeypatch.setattr(cluster, "patch", patch_late)
-    assert configuration.write(cluster, DC, enabled=True)
+    assert dns_configuration.write(cluster, DC, enabled=True)
 
     found = cluster.find(Ref("ConfigMap", "coredns", "kube-system"))
     assert found
     assert found["data"]["Corefile"].endswith(newer)
-    assert configuration.write(cluster, DC, enabled=False)
+    assert dns_configuration.write(cluster, DC, enabled=False)
 
 
 def test_write_gives_up_after_many_conflicts(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ def test_write_gives_up_after_many_conflicts(cluster: FakeCluster, monkeypatch: 
 
     monkeypatch.setattr(cluster, "patch", conflict)
     with pytest.raises(MeshkitError, match="other clients keep changing configmap/coredns"):
-        configuration.write(cluster, DC, enabled=True)
+        dns_configuration.write(cluster, DC, enabled=True)
 
 
 @pytest.mark.parametrize("place", ["coredns", "coredns-custom"])
@@ -125,8 +125,8 @@ def test_zone_of_users_stays_alone(cluster: FakeCluster, place: str) -> None:
     for name, text in texts.items():
         cluster.put(config_map(name, **{"Corefile" if name == "coredns" else "corp.server": text}))
 
-    assert configuration.read(cluster, DC).user_object == f"configmap/{place}"
-    assert not configuration.write(cluster, DC, enabled=True)
+    assert dns_configuration.read(cluster, DC).user_object == f"configmap/{place}"
+    assert not dns_configuration.write(cluster, DC, enabled=True)
 
 
 IMPORTS = ".:53 {\n    import custom/*.override\n}\nimport custom/*.server\nimport /etc/coredns/*.conf\n"
@@ -154,8 +154,8 @@ def test_only_files_that_coredns_loads_count(cluster: FakeCluster, place: str, k
     if place != "coredns":
         cluster.put(config_map(place, **{key: text}))
 
-    assert configuration.read(cluster, DC).state == state
-    assert configuration.has_zone(cluster) == (state == "user-defined")
+    assert dns_configuration.read(cluster, DC).state == state
+    assert dns_configuration.has_zone(cluster) == (state == "user-defined")
 
 
 @pytest.mark.parametrize(
@@ -170,21 +170,21 @@ def test_only_files_that_coredns_loads_count(cluster: FakeCluster, place: str, k
 def test_stub_domain_of_users_stays(cluster: FakeCluster, text: str) -> None:
     cluster.put(config_map("kube-dns", stubDomains=text))
 
-    assert configuration.read(cluster, DC).state == "user-defined"
-    assert not configuration.write(cluster, DC, enabled=True)
-    assert not configuration.write(cluster, DC, enabled=False)
+    assert dns_configuration.read(cluster, DC).state == "user-defined"
+    assert not dns_configuration.write(cluster, DC, enabled=True)
+    assert not dns_configuration.write(cluster, DC, enabled=False)
 
 
 def test_own_stub_domain_is_removed_without_the_service(cluster: FakeCluster) -> None:
     cluster.put(config_map("kube-dns", stubDomains='{"corp" : ["10.0.0.3"]}'))
-    configuration.write(cluster, DC, enabled=True)
+    dns_configuration.write(cluster, DC, enabled=True)
     cluster.delete(Ref("Service", "meshkit-dns", DC.namespace))
 
-    assert configuration.read(cluster, DC).state == "outdated"
-    assert configuration.write(cluster, DC, enabled=False)
-    found = configuration.read(cluster, DC)
+    assert dns_configuration.read(cluster, DC).state == "outdated"
+    assert dns_configuration.write(cluster, DC, enabled=False)
+    found = dns_configuration.read(cluster, DC)
     assert found.current == '{"corp" : ["10.0.0.3"]}'
-    assert configuration.ADDRESS_ANNOTATION not in str(found.found)
+    assert dns_configuration.ADDRESS_ANNOTATION not in str(found.found)
 
 
 def test_stub_domain_of_an_earlier_version_is_recognized(cluster: FakeCluster) -> None:
@@ -193,4 +193,4 @@ def test_stub_domain_of_an_earlier_version_is_recognized(cluster: FakeCluster) -
     found["metadata"]["managedFields"] = [{"manager": "meshkit", "operation": "Update", "fieldsV1": fields}]
     cluster.put(found)
 
-    assert configuration.read(cluster, DC).state == "outdated"
+    assert dns_configuration.read(cluster, DC).state == "outdated"

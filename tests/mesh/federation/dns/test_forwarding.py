@@ -14,8 +14,8 @@ from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.charts.official import server_objects
-from meshkit.mesh.federation.dns import configuration, forwarding
+from meshkit.mesh.federation.charts.official import official_values
+from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
 from meshkit.mesh.federation.drift import list_differences
 from meshkit.mesh.federation.removal import teardown
 
@@ -32,12 +32,12 @@ def mesh(mesh: FakeFederation) -> FakeFederation:
 
 def enable(mesh: FakeFederation) -> dict[str, str]:
     context = mesh.context()
-    return context.each(lambda dc: forwarding.enable(context, dc))
+    return context.each(lambda dc: dns_forwarding.enable(context, dc))
 
 
 def disable(mesh: FakeFederation) -> dict[str, str]:
     context = mesh.context()
-    return context.each(lambda dc: forwarding.disable(context, dc))
+    return context.each(lambda dc: dns_forwarding.disable(context, dc))
 
 
 def corefiles(mesh: FakeFederation) -> set[str]:
@@ -64,11 +64,11 @@ def test_enable_twice_changes_nothing_and_disable_restores(mesh: FakeFederation)
 
 
 def test_failed_lookups_undo_the_change(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forwarding, "find_failure", lambda *_: "can't resolve web.service.eks.consul")
+    monkeypatch.setattr(dns_forwarding, "find_failure", lambda *_: "can't resolve web.service.eks.consul")
     context = mesh.context()
 
     with pytest.raises(DeadlineError, match=r"can't resolve web\.service\.eks\.consul"):
-        forwarding.enable(context, context.federation.primary)
+        dns_forwarding.enable(context, context.federation.primary)
 
     assert corefiles(mesh) == {COREFILE}
     assert notes(mesh) == ["restored configmap/coredns"]
@@ -102,7 +102,7 @@ def enable_over_udp(mesh: FakeFederation) -> set[str]:
 def test_entry_for_udp_is_healthy_and_enable_switches_to_tcp(mesh: FakeFederation) -> None:
     enable_over_udp(mesh)
     primary = mesh.federation.primary
-    assert configuration.read(mesh.clusters["aks"], primary).state == "enabled"
+    assert dns_configuration.read(mesh.clusters["aks"], primary).state == "enabled"
     assert list_differences(mesh.context(), primary) == ()
 
     enable(mesh)
@@ -116,11 +116,11 @@ def test_failed_switch_to_tcp_keeps_entry_for_udp(
 ) -> None:
     before = enable_over_udp(mesh)
     monkeypatch.setattr(
-        forwarding, "find_failure", lambda *_, transport="udp", **__: "timeout" * (transport == blocked)
+        dns_forwarding, "find_failure", lambda *_, transport="udp", **__: "timeout" * (transport == blocked)
     )
 
     with pytest.raises(DeadlineError):
-        forwarding.enable(mesh.context(), mesh.federation.primary)
+        dns_forwarding.enable(mesh.context(), mesh.federation.primary)
 
     assert corefiles(mesh) == before
     assert mesh.clusters["aks"].find(SERVICE)
@@ -144,7 +144,7 @@ def test_failure_with_kube_dns_names_cloud_dns(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].put({"kind": "ConfigMap", "metadata": {"name": "kube-dns", "namespace": "kube-system"}})
 
     with pytest.raises(DeadlineError) as raised:
-        forwarding.enable(mesh.context(), mesh.federation.primary)
+        dns_forwarding.enable(mesh.context(), mesh.federation.primary)
 
     assert raised.value.hint.startswith("if the cluster uses Cloud DNS")
 
@@ -152,10 +152,10 @@ def test_failure_with_kube_dns_names_cloud_dns(mesh: FakeFederation) -> None:
 def test_service_has_selector_of_its_own(mesh: FakeFederation) -> None:
     # AKS's Deployment Safeguards refuse a selector that another Service has.
     primary = mesh.federation.primary
-    ours = forwarding.create_service(primary)["spec"]["selector"]
+    ours = dns_forwarding.create_service(primary)["spec"]["selector"]
     charts = {"app": "consul", "component": "server", "release": "consul"}
     assert ours.items() < charts.items()
-    assert ours != server_objects.create_server_service(primary)["spec"]["selector"]
+    assert ours != official_values.create_server_service(primary)["spec"]["selector"]
 
 
 def test_working_zone_of_users_stays(mesh: FakeFederation) -> None:
@@ -201,7 +201,7 @@ def test_federate_enables_dns_on_request_and_keeps_it(mesh: FakeFederation) -> N
     assert not run(wanted=False)
     assert run(wanted=True)
     assert not run(wanted=True)
-    forwarding.disable(mesh.context(), mesh.federation.secondaries[0])
+    dns_forwarding.disable(mesh.context(), mesh.federation.secondaries[0])
     assert run(wanted=False)
     assert COREFILE not in corefiles(mesh)
 

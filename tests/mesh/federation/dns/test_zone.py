@@ -7,7 +7,7 @@ import json
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.mesh.federation.dns.zone import edit_corefile, edit_servers, edit_stub_domains, has_zone
+from meshkit.mesh.federation.dns.dns_zones import edit_corefile, edit_servers, edit_stub_domains, is_forwarded
 
 KUBEADM = """.:53 {
     errors
@@ -113,7 +113,7 @@ def test_servers_of_openshift_are_restored(original: list[dict[str, object]] | N
 
     assert edited
     edited[-1]["forwardPlugin"]["policy"] = "Random"  # a default of the API
-    assert has_zone(edited)
+    assert is_forwarded(edited)
     assert edit_servers(edited, "10.43.0.9", "") == edited
     assert edit_servers(edited, "10.43.0.10", "") != edited
     assert edit_servers(edited, "", "") == original
@@ -121,8 +121,8 @@ def test_servers_of_openshift_are_restored(original: list[dict[str, object]] | N
 
 @pytest.mark.parametrize("original", COREFILES.values(), ids=COREFILES)
 def test_corefiles_without_the_zone(original: str) -> None:
-    assert not has_zone(original)
-    assert has_zone(edit_corefile(original, "10.43.0.9", original))
+    assert not is_forwarded(original)
+    assert is_forwarded(edit_corefile(original, "10.43.0.9", original))
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_corefiles_without_the_zone(original: str) -> None:
     ],
 )
 def test_zone_of_users_is_found(text: str) -> None:
-    assert has_zone(text)
+    assert is_forwarded(text)
 
 
 @pytest.mark.parametrize(
@@ -153,4 +153,4 @@ def test_zone_of_users_is_found(text: str) -> None:
     ],
 )
 def test_similar_zones_are_ignored(text: str) -> None:
-    assert not has_zone(text)
+    assert not is_forwarded(text)

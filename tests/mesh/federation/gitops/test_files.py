@@ -16,10 +16,10 @@ from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.consul import config_entries, consul_names
+from meshkit.mesh.federation import gitops_files, gitops_rendering
 from meshkit.mesh.federation.charts.official import pod_webhook
-from meshkit.mesh.federation.gitops import argocd, files, rendering
-from meshkit.mesh.federation.gitops.files import FileFormat
-from meshkit.mesh.federation.gitops.rendering import PENDING, RenderedDatacenter, Repository
+from meshkit.mesh.federation.gitops_files import FileFormat
+from meshkit.mesh.federation.gitops_rendering import PENDING, RenderedDatacenter, Repository
 
 GIVEN = {"aks": "203.0.113.1", "eks": "203.0.113.2"}
 REPOSITORY = Repository("https://git.example/mesh.git", "clouds/mesh/")
@@ -33,13 +33,13 @@ def official(federation: Federation, **options: Any) -> Federation:
 
 @pytest.fixture
 def rendered(mesh: FakeFederation) -> tuple[RenderedDatacenter, ...]:
-    return rendering.render_datacenters(mesh.context(), {})
+    return gitops_rendering.render_datacenters(mesh.context(), {})
 
 
 @pytest.fixture
 def of_official(world: FakeFederation) -> tuple[RenderedDatacenter, ...]:
     world.federation = official(world.federation)
-    return rendering.render_datacenters(world.context(), GIVEN)
+    return gitops_rendering.render_datacenters(world.context(), GIVEN)
 
 
 def with_values(one: RenderedDatacenter, values: dict[str, Any]) -> RenderedDatacenter:
@@ -58,7 +58,8 @@ def read_values(application: dict[str, Any]) -> dict[str, Any]:
 @pytest.mark.parametrize("form", FORMS)
 def test_files_are_valid_and_reproducible(mesh: FakeFederation, form: FileFormat) -> None:
     first, second = (
-        files.render_tree(rendering.render_datacenters(mesh.context(), {}), form, REPOSITORY) for _ in range(2)
+        gitops_files.render_tree(gitops_rendering.render_datacenters(mesh.context(), {}), form, REPOSITORY)
+        for _ in range(2)
     )
     assert first == second
     for path, text in first.items():
@@ -76,14 +77,14 @@ def test_files_contain_no_secrets(
     canaries = [held.gossip.reveal(), *(token.reveal() for token in held.tokens.values()), "PRIVATE KEY"]
     canaries += [str(value) for one in rendered for s in one.secrets or () for value in s["data"].values()]
     texts = [
-        *files.render_files(rendered, form, REPOSITORY).values(),
-        *files.render_tree(rendered, form, REPOSITORY).values(),
+        *gitops_files.render_files(rendered, form, REPOSITORY).values(),
+        *gitops_files.render_tree(rendered, form, REPOSITORY).values(),
     ]
     assert not [canary for canary in canaries for text in texts if canary in text]
 
 
 def test_values_equal_those_of_federate(mesh: FakeFederation, rendered: tuple[RenderedDatacenter, ...]) -> None:
-    found = files.render_files(rendered, "values", REPOSITORY)
+    found = gitops_files.render_files(rendered, "values", REPOSITORY)
     assert sorted(found) == [f"{dc}/{r}.values.yaml" for dc in ("aks", "eks") for r in ("consul", "mesh-probe")]
     for dc, helm in mesh.wan.helms.items():
         for release in ("consul", "mesh-probe"):
@@ -91,7 +92,7 @@ def test_values_equal_those_of_federate(mesh: FakeFederation, rendered: tuple[Re
 
 
 def test_secrets_are_redacted(mesh: FakeFederation, rendered: tuple[RenderedDatacenter, ...]) -> None:
-    found = loaded(files.render_files(rendered, None, REPOSITORY)["aks/secrets.yaml"])
+    found = loaded(gitops_files.render_files(rendered, None, REPOSITORY)["aks/secrets.yaml"])
     assert {s["metadata"]["name"] for s in found} == {
         s["metadata"]["name"] for s in mesh.clusters["aks"].list("Secret", "consul")
     } - {"meshkit-state", "meshkit-future-certs"}
@@ -99,8 +100,8 @@ def test_secrets_are_redacted(mesh: FakeFederation, rendered: tuple[RenderedData
 
 
 def test_first_rendering_has_placeholders(world: FakeFederation) -> None:
-    found = rendering.render_datacenters(world.context(), GIVEN)
-    texts = files.render_files(found, None, REPOSITORY)
+    found = gitops_rendering.render_datacenters(world.context(), GIVEN)
+    texts = gitops_files.render_files(found, None, REPOSITORY)
     assert json.loads(loaded(texts["aks/meshkit.yaml"])[1]["data"]["federation.json"])["id"] == PENDING
     assert [s["metadata"]["name"] for s in loaded(texts["eks/secrets.yaml"])] == list(found[1].keys)
     assert consul_names.TOKENS["bootstrap"] in found[0].keys
@@ -109,7 +110,7 @@ def test_first_rendering_has_placeholders(world: FakeFederation) -> None:
 
 
 def test_tree_lists_required_secrets(rendered: tuple[RenderedDatacenter, ...]) -> None:
-    text = files.render_tree(rendered, "argocd", REPOSITORY)["SECRETS.md"]
+    text = gitops_files.render_tree(rendered, "argocd", REPOSITORY)["SECRETS.md"]
     assert "| aks | consul | meshkit-bootstrap-token | token |" in text
     assert "| eks | consul | meshkit-bootstrap-token | token |" not in text
     assert "| eks | consul | meshkit-server-cert | tls.crt, tls.key |" in text
@@ -126,20 +127,20 @@ def test_tree_lists_required_secrets(rendered: tuple[RenderedDatacenter, ...]) -
 )
 def test_unknown_gateway_address_is_refused(world: FakeFederation, given: dict[str, str], says: str) -> None:
     with pytest.raises(UsageError, match=says) as raised:
-        rendering.render_datacenters(world.context(), given)
+        gitops_rendering.render_datacenters(world.context(), given)
     assert raised.value.hint
 
 
 def test_rendering_with_addresses_needs_no_cluster(world: FakeFederation) -> None:
     for cluster in world.clusters.values():
         cluster.faults.unreachable = True
-    assert rendering.render_datacenters(world.context(), GIVEN)[1].releases[0].values["meshGateway"]["wanAddress"][
-        "static"
-    ] == ("203.0.113.2")
+    assert gitops_rendering.render_datacenters(world.context(), GIVEN)[1].releases[0].values["meshGateway"][
+        "wanAddress"
+    ]["static"] == ("203.0.113.2")
 
 
 def test_argocd_uses_light_chart_from_repository(rendered: tuple[RenderedDatacenter, ...]) -> None:
-    consul, probe = loaded(files.render_files(rendered, "argocd", REPOSITORY)["eks/argocd.yaml"])
+    consul, probe = loaded(gitops_files.render_files(rendered, "argocd", REPOSITORY)["eks/argocd.yaml"])
     assert consul["metadata"] == {"name": "eks-consul", "namespace": "argocd"}
     source = consul["spec"]["source"]
     assert (source["repoURL"], source["path"]) == (REPOSITORY.url, "clouds/mesh/charts/consul")
@@ -149,7 +150,7 @@ def test_argocd_uses_light_chart_from_repository(rendered: tuple[RenderedDatacen
 
 
 def test_argocd_uses_official_chart_version(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    consul, _ = loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    consul, _ = loaded(gitops_files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
     source = consul["spec"]["source"]
     assert (source["chart"], source["targetRevision"]) == ("consul", "1.9.11")
     assert source["repoURL"] == "https://helm.releases.hashicorp.com"
@@ -162,7 +163,7 @@ def test_argocd_value_is_set_for_official_chart_only(
 ) -> None:
     """For the official chart, meshkit sets ``global.argocd.enabled``. The user's values take precedence."""
     for application, release in zip(
-        loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"]),
+        loaded(gitops_files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"]),
         of_official[0].releases,
         strict=True,
     ):
@@ -170,19 +171,21 @@ def test_argocd_value_is_set_for_official_chart_only(
         told = given.get("global", {}).pop("argocd", None)
         assert (given, told) == (release.values, {"enabled": True} if release.name == "consul" else None)
     theirs = {"global": {"argocd": {"enabled": False}}}
-    (application, _) = argocd.create_applications(with_values(of_official[0], theirs), REPOSITORY)
+    (application, _) = gitops_files.create_argocd_applications(with_values(of_official[0], theirs), REPOSITORY)
     assert read_values(application)["global"]["argocd"] == {"enabled": False}
-    for application in argocd.create_applications(rendering.render_datacenters(mesh.context(), {})[0], REPOSITORY):
+    for application in gitops_files.create_argocd_applications(
+        gitops_rendering.render_datacenters(mesh.context(), {})[0], REPOSITORY
+    ):
         assert "argocd" not in read_values(application).get("global", {})
 
 
 def test_argocd_keeps_null_values_when_application_is_patched(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    consul, _ = loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    consul, _ = loaded(gitops_files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
     assert read_values(objects.merge_patch({}, consul))["meshGateway"]["resources"]["limits"]["cpu"] is None
 
 
 def test_argocd_ignores_selectors_that_aks_adds(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    consul, _ = loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    consul, _ = loaded(gitops_files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
     ignored = {one["kind"]: " ".join(one["jqPathExpressions"]) for one in consul["spec"]["ignoreDifferences"]}
     for kind, key in product(("Mutating", "Validating"), ("control-plane", "kubernetes.azure.com/managedby")):
         assert f'matchExpressions[]? | select(.key == "{key}")' in ignored[f"{kind}WebhookConfiguration"]
@@ -191,25 +194,29 @@ def test_argocd_ignores_selectors_that_aks_adds(of_official: tuple[RenderedDatac
 def test_all_forms_keep_conditions_of_pod_webhook(of_official: tuple[RenderedDatacenter, ...]) -> None:
     policy = pod_webhook.create_failure_policy({})
     changed = [with_values(of_official[0], {"connectInject": {"failurePolicy": policy}})]
-    application, _ = loaded(files.render_files(changed, "argocd", REPOSITORY)["aks/argocd.yaml"])
-    *_, release, _ = loaded(files.render_files(changed, "flux", REPOSITORY)["aks/flux.yaml"])
-    (terraform,) = loaded(files.render_files(changed, "terraform", REPOSITORY)["aks/consul.values.yaml"])
+    application, _ = loaded(gitops_files.render_files(changed, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    *_, release, _ = loaded(gitops_files.render_files(changed, "flux", REPOSITORY)["aks/flux.yaml"])
+    (terraform,) = loaded(gitops_files.render_files(changed, "terraform", REPOSITORY)["aks/consul.values.yaml"])
     for found in (read_values(application), release["spec"]["values"], terraform):
         assert found["connectInject"]["failurePolicy"] == policy
 
 
 def test_flux_never_rolls_back_or_uninstalls(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    *_, consul, probe = loaded(files.render_files(of_official, "flux", REPOSITORY)["aks/flux.yaml"])
+    *_, consul, probe = loaded(gitops_files.render_files(of_official, "flux", REPOSITORY)["aks/flux.yaml"])
     for release, action in product((consul, probe), ("install", "upgrade")):
         assert release["spec"][action]["remediation"] == {"retries": 0, "remediateLastFailure": False}
 
 
 def test_flux_folders_contain_only_objects(rendered: tuple[RenderedDatacenter, ...]) -> None:
-    assert sorted(files.render_tree(rendered, "flux", REPOSITORY)) == ["SECRETS.md", "aks/flux.yaml", "eks/flux.yaml"]
+    assert sorted(gitops_files.render_tree(rendered, "flux", REPOSITORY)) == [
+        "SECRETS.md",
+        "aks/flux.yaml",
+        "eks/flux.yaml",
+    ]
 
 
 def test_flux_sources_precede_releases(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    found = loaded(files.render_files(of_official, "flux", REPOSITORY)["aks/flux.yaml"])
+    found = loaded(gitops_files.render_files(of_official, "flux", REPOSITORY)["aks/flux.yaml"])
     sources = {(o["kind"], o["metadata"]["name"]) for o in found if o["kind"] != "HelmRelease"}
     used = {
         (o["spec"]["chart"]["spec"]["sourceRef"]["kind"], o["spec"]["chart"]["spec"]["sourceRef"]["name"])
@@ -224,22 +231,24 @@ def test_flux_sources_precede_releases(of_official: tuple[RenderedDatacenter, ..
 
 def test_oci_repository_is_written_for_each_tool(world: FakeFederation) -> None:
     world.federation = official(world.federation, chart_repo="oci://registry.example/charts")
-    found = rendering.render_datacenters(world.context(), GIVEN)
-    (application, _) = loaded(files.render_files(found, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    found = gitops_rendering.render_datacenters(world.context(), GIVEN)
+    (application, _) = loaded(gitops_files.render_files(found, "argocd", REPOSITORY)["aks/argocd.yaml"])
     assert application["spec"]["source"]["repoURL"] == "registry.example/charts"
     repository = next(
         o
-        for o in loaded(files.render_files(found, "flux", REPOSITORY)["aks/flux.yaml"])
+        for o in loaded(gitops_files.render_files(found, "flux", REPOSITORY)["aks/flux.yaml"])
         if o["kind"] == "HelmRepository"
     )
     assert repository["spec"] == {"interval": "1h", "url": "oci://registry.example/charts", "type": "oci"}
-    release = json.loads(files.render_files(found, "terraform", REPOSITORY)["main.tf.json"])["resource"]["helm_release"]
+    release = json.loads(gitops_files.render_files(found, "terraform", REPOSITORY)["main.tf.json"])["resource"][
+        "helm_release"
+    ]
     assert release["aks-consul"]["chart"] == "oci://registry.example/charts/consul"
     assert "repository" not in release["aks-consul"]
 
 
 def test_terraform_has_provider_per_cluster(rendered: tuple[RenderedDatacenter, ...]) -> None:
-    tree = files.render_tree(rendered, "terraform", REPOSITORY)
+    tree = gitops_files.render_tree(rendered, "terraform", REPOSITORY)
     found = json.loads(tree["main.tf.json"])
     providers = {p["alias"]: p["kubernetes"]["config_context"] for p in found["provider"]["helm"]}
     assert providers == {"aks": "aks", "eks": "eks"}
@@ -248,30 +257,30 @@ def test_terraform_has_provider_per_cluster(rendered: tuple[RenderedDatacenter, 
         path = values.removeprefix('${file("${path.module}/').removesuffix('")}')
         assert path in tree
         assert release["provider"].removeprefix("helm.") == path.partition("/")[0]
-        assert release["chart"].removeprefix("${path.module}/") in files.find_local_charts(rendered)
+        assert release["chart"].removeprefix("${path.module}/") in gitops_files.find_local_charts(rendered)
 
 
 def test_terraform_names_are_escaped(world: FakeFederation) -> None:
     aks, eks = world.federation.datacenters
     odd = replace(world.federation, datacenters=(replace(aks, context="${a}"), replace(eks, name="1eks")))
     given = {"aks": "203.0.113.1", "1eks": "203.0.113.2"}
-    rendered = rendering.render_datacenters(replace(world.context(), federation=odd), given)
-    found = json.loads(files.render_files(rendered, "terraform", REPOSITORY)["main.tf.json"])
+    rendered = gitops_rendering.render_datacenters(replace(world.context(), federation=odd), given)
+    found = json.loads(gitops_files.render_files(rendered, "terraform", REPOSITORY)["main.tf.json"])
     assert [p["alias"] for p in found["provider"]["helm"]] == ["aks", "dc-1eks"]
     assert found["provider"]["helm"][0]["kubernetes"]["config_context"] == "$${a}"
 
 
 @pytest.mark.parametrize("scheme", ["https", "oci"])
 def test_terraform_chart_source_is_escaped(rendered: tuple[RenderedDatacenter, ...], scheme: str) -> None:
-    source = rendering.ChartSource("consul", f"{scheme}://charts.example/${{team}}/%{{if}}", "${version}")
+    source = gitops_rendering.ChartSource("consul", f"{scheme}://charts.example/${{team}}/%{{if}}", "${version}")
     changed = [replace(one, releases=(replace(one.releases[0], source=source),)) for one in rendered]
-    text = files.render_files(changed, "terraform", REPOSITORY)["main.tf.json"]
+    text = gitops_files.render_files(changed, "terraform", REPOSITORY)["main.tf.json"]
     assert f'"{scheme}://charts.example/$${{team}}/%%{{if}}' in text
     assert '"$${version}"' in text
 
 
 def test_primary_has_config_resources(of_official: tuple[RenderedDatacenter, ...]) -> None:
-    found = files.render_files(of_official, None, REPOSITORY)
+    found = gitops_files.render_files(of_official, None, REPOSITORY)
     defaults, deny, limits = loaded(found["aks/mesh.yaml"])
     assert (limits["kind"], limits["metadata"]["name"]) == ("ServiceDefaults", "mesh-gateway")
     assert limits["spec"]["upstreamConfig"]["defaults"]["limits"]["maxConnections"] == 20_000
@@ -287,6 +296,6 @@ def test_existing_gateway_keeps_load_balancer(mesh: FakeFederation) -> None:
     mesh.federation = replace(mesh.federation, datacenters=(mesh.federation.datacenters[0], eks))
     for given, annotated in (({}, False), ({"eks": "203.0.113.2"}, True)):
         (service,) = (
-            o for o in rendering.render_datacenters(mesh.context(), given)[1].objects if o["kind"] == "Service"
+            o for o in gitops_rendering.render_datacenters(mesh.context(), given)[1].objects if o["kind"] == "Service"
         )
         assert ("annotations" in service["metadata"]) is annotated

@@ -13,11 +13,11 @@ from meshkit.base.events import Progress
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import drift, runner
-from meshkit.mesh.federation.desired import discover, merge
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.desired import federation_lookup, settings_merge
+from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.runner import STEPS
-from meshkit.mesh.federation.upgrade import plan
+from meshkit.mesh.federation.upgrade import upgrade_plan
 
 
 @pytest.fixture(params=["light", "official"])
@@ -32,12 +32,12 @@ def world(request: pytest.FixtureRequest) -> FakeFederation:
 def apply_rendered(world: FakeFederation, *names: str) -> None:
     """Apply the rendered objects in these datacenters, like Argo CD."""
     context = world.context()
-    addresses = releases.get_gateway_addresses(context) or {}
+    addresses = mesh_releases.get_gateway_addresses(context) or {}
     for dc in world.federation.datacenters:
         if dc.name in names:
             for wanted in (
-                releases.create_consul_spec(context, dc, addresses),
-                releases.create_probe_spec(context, dc),
+                mesh_releases.create_consul_spec(context, dc, addresses),
+                mesh_releases.create_probe_spec(context, dc),
             ):
                 world.wan.helms[dc.name].deliver(wanted.name, dc.namespace, wanted.chart, wanted.values)
 
@@ -102,7 +102,7 @@ def test_later_runs_use_gitops_without_option(world: FakeFederation) -> None:
     runner.run(world.context())
     identity = world.state.identity()
     assert identity
-    assert merge.resolve(replace(identity.federation, gitops=False), identity.federation, {}).gitops
+    assert settings_merge.resolve(replace(identity.federation, gitops=False), identity.federation, {}).gitops
     assert drift.list_differences(world.context(), world.federation.primary) == ()
 
 
@@ -122,7 +122,7 @@ def test_upgrade_is_refused(world: FakeFederation) -> None:
     run_first_steps(world)
     apply_rendered(world, "aks", "eks")
     with pytest.raises(MeshkitError, match="GitOps installs the releases") as raised:
-        plan.create_plan(world.context(), UpgradeTarget("1.22.8"))
+        upgrade_plan.create_plan(world.context(), UpgradeTarget("1.22.8"))
     assert "meshkit render" in raised.value.hint
 
 
@@ -161,7 +161,7 @@ def test_destroy_requires_marker(world: FakeFederation) -> None:
 def test_marker_stores_gitops_option(world: FakeFederation) -> None:
     run_first_steps(world)
     kube = {dc.context: world.clusters[dc.name] for dc in world.federation.datacenters}
-    assert discover.discover(kube, "consul").federation.gitops
+    assert federation_lookup.discover(kube, "consul").federation.gitops
 
 
 def deployment(**pod: object) -> Manifest:
@@ -187,7 +187,7 @@ def deployment(**pod: object) -> Manifest:
 def test_comparison_ignores_defaults_of_api_server(world: FakeFederation, found: Manifest, says: str) -> None:
     world.clusters["aks"].put(found | {"metadata": dict(found["metadata"])})
     context, aks = world.context(), world.federation.primary
-    told = releases.create_condition(context, aks, [deployment()])()
+    told = mesh_releases.create_condition(context, aks, [deployment()])()
     assert told == (f"deployment/d not updated yet: {says} differs" if says else "")
 
 
@@ -195,4 +195,4 @@ def test_hooks_are_ignored(world: FakeFederation) -> None:
     hook = deployment()
     hook["metadata"] = {"name": "hook", "annotations": {"helm.sh/hook": "pre-install"}}
     job = {"kind": "Job", "metadata": {"name": "job"}}
-    assert releases.create_condition(world.context(), world.federation.primary, [hook, job])() == ""
+    assert mesh_releases.create_condition(world.context(), world.federation.primary, [hook, job])() == ""

@@ -17,7 +17,7 @@ from meshkit.mesh.consul.consul_names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_ME
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official.gateway_registration import CONTROLLER_LABEL
 from meshkit.mesh.federation.install import gateway_replacement
-from meshkit.mesh.federation.rotation.replacement import CHECK
+from meshkit.mesh.federation.rotation.secret_replacement import CHECK
 
 PROXIES = next(step for step in runner.STEPS if step.name == "proxies")
 

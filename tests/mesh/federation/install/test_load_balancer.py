@@ -15,10 +15,10 @@ from meshkit.base.errors import DeadlineError
 from meshkit.base.events import Note, Progress
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.consul_names import GATEWAY
-from meshkit.mesh.federation import components, runner
-from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
-from meshkit.mesh.federation.install import gateway_replacement, gateway_rollout, workloads
-from meshkit.mesh.federation.install.load_balancer import CONNECTIONS, DRAIN_S, PARTLY_USED_S, UNOBSERVED_S
+from meshkit.mesh.federation import mesh_components, runner
+from meshkit.mesh.federation.install import gateway_replacement, mesh_workloads
+from meshkit.mesh.federation.install.gateway_handover import CONNECTIONS, DRAIN_S, PARTLY_USED_S, UNOBSERVED_S
+from meshkit.mesh.federation.mesh_components import DRAINING_LABEL
 
 DEPLOYMENT = Ref("Deployment", GATEWAY, "consul")
 DELAY_S = 40.0
@@ -27,8 +27,12 @@ DELAY_S = 40.0
 def restart(mesh: FakeFederation, timeout_s: float = 600.0) -> float:
     """Restart the primary's gateways, and return how long it took."""
     begin = mesh.clock.monotonic()
-    workloads.restart(
-        replace(mesh.context(), timeout_s=timeout_s), "test", mesh.federation.primary, components.GATEWAYS, "reason"
+    mesh_workloads.restart(
+        replace(mesh.context(), timeout_s=timeout_s),
+        "test",
+        mesh.federation.primary,
+        mesh_components.GATEWAYS,
+        "reason",
     )
     return mesh.clock.monotonic() - begin
 
@@ -181,7 +185,7 @@ def test_unchanged_pods_stay(mesh: FakeFederation) -> None:
 def test_next_run_resumes_paused_deployment(mesh: FakeFederation) -> None:
     cluster, strategy = mesh.clusters["aks"], {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
     cluster.patch(DEPLOYMENT, {"spec": {"strategy": strategy}})
-    gateway_rollout.pause(mesh.context(), mesh.federation.primary)
+    gateway_replacement.pause_rollout(mesh.context(), mesh.federation.primary)
     runner.run(mesh.context())
     spec = cluster.find(DEPLOYMENT)["spec"]
     assert (spec.get("paused"), spec["strategy"]["rollingUpdate"]) == (None, strategy["rollingUpdate"])

@@ -9,8 +9,8 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation.install import readiness_gates
-from meshkit.mesh.federation.install.readiness_gates import AUTO_MODE, CONTROLLER, LABELS, POD_WEBHOOK, WEBHOOKS
+from meshkit.mesh.federation.steps import gateway_step
+from meshkit.mesh.federation.steps.gateway_step import AUTO_MODE, CONTROLLER, GATE_LABELS, POD_WEBHOOK, WEBHOOKS
 
 NAMESPACE = Ref("Namespace", "consul")
 
@@ -22,8 +22,8 @@ def enable(world: FakeFederation, balancer: str, policy: str, labels: dict[str, 
     if policy:
         webhooks = [{"name": POD_WEBHOOK, "failurePolicy": policy}]
         cluster.put({"kind": WEBHOOKS.kind, "metadata": {"name": WEBHOOKS.name}, "webhooks": webhooks})
-    readiness_gates.enable(world.context(), datacenter)
-    assert readiness_gates.find_change(world.context(), datacenter) is None
+    gateway_step.enable_readiness_gates(world.context(), datacenter)
+    assert gateway_step.find_gate_change(world.context(), datacenter) is None
     return dict((cluster.find(NAMESPACE) or {})["metadata"]["labels"])
 
 
@@ -44,7 +44,7 @@ def test_namespace_gets_label_of_its_controller(world: FakeFederation, balancer:
         pytest.param(CONTROLLER, "Fail", MANAGED, id="webhook can block pods"),
         pytest.param(CONTROLLER, "", MANAGED, id="unknown webhook"),
         pytest.param(AUTO_MODE, "", {"team": "a"}, id="namespace of the user"),
-        pytest.param(AUTO_MODE, "", MANAGED | {LABELS[AUTO_MODE]: "disabled"}, id="disabled by the user"),
+        pytest.param(AUTO_MODE, "", MANAGED | {GATE_LABELS[AUTO_MODE]: "disabled"}, id="disabled by the user"),
         pytest.param("aws-cloud-provider", "Ignore", MANAGED, id="nodes as targets"),
     ],
 )

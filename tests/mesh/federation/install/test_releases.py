@@ -15,7 +15,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.federation.charts.light.chart import LIGHT
-from meshkit.mesh.federation.install import charts, releases
+from meshkit.mesh.federation.install import mesh_releases
 
 ADDRESSES = {"aks": "203.0.113.1", "eks": "203.0.113.2"}
 
@@ -79,7 +79,7 @@ def test_mark_changes_with_values_and_hides_them(chart: Path) -> None:
 
 def test_charts_of_meshkit_exist() -> None:
     assert (helm_releases.get_charts_directory() / "consul" / "Chart.yaml").exists()
-    assert (charts.get_probe_chart() / "Chart.yaml").exists()
+    assert (mesh_releases.get_probe_chart() / "Chart.yaml").exists()
 
 
 def test_chart_path_replaces_only_consul_chart(world: FakeFederation) -> None:
@@ -100,7 +100,7 @@ def test_find_change_reports_reason(mesh: FakeFederation, status: str, why: str)
     mesh.wan.helms["eks"].leave("consul", "consul", status)
     eks = mesh.federation.secondaries[0]
     context = mesh.context()
-    change = releases.find_change(context, eks, releases.create_consul_spec(context, eks, ADDRESSES))
+    change = mesh_releases.find_change(context, eks, mesh_releases.create_consul_spec(context, eks, ADDRESSES))
     assert change
     assert (change.action, change.what, change.datacenter, change.why) == ("update", "Helm release consul", "eks", why)
 
@@ -108,14 +108,17 @@ def test_find_change_reports_reason(mesh: FakeFederation, status: str, why: str)
 def test_find_change_returns_none_after_install(mesh: FakeFederation) -> None:
     context = mesh.context()
     for dc in mesh.federation.datacenters:
-        for wanted in (releases.create_consul_spec(context, dc, ADDRESSES), releases.create_probe_spec(context, dc)):
-            assert releases.find_change(context, dc, wanted) is None
+        for wanted in (
+            mesh_releases.create_consul_spec(context, dc, ADDRESSES),
+            mesh_releases.create_probe_spec(context, dc),
+        ):
+            assert mesh_releases.find_change(context, dc, wanted) is None
 
 
 def test_addresses_are_none_while_one_is_missing(mesh: FakeFederation) -> None:
-    assert releases.get_gateway_addresses(mesh.context()) == ADDRESSES
+    assert mesh_releases.get_gateway_addresses(mesh.context()) == ADDRESSES
     mesh.clusters["eks"].remove(Ref("Service", "meshkit-mesh-gateway", "consul"))
-    assert releases.get_gateway_addresses(mesh.context()) is None
+    assert mesh_releases.get_gateway_addresses(mesh.context()) is None
 
 
 @pytest.mark.parametrize(
@@ -129,10 +132,10 @@ def test_addresses_are_none_while_one_is_missing(mesh: FakeFederation) -> None:
 )
 def test_find_change_reads_labels_of_release(mesh: FakeFederation, labels: dict[str, str], *, changed: bool) -> None:
     context, dc = mesh.context(), mesh.federation.primary
-    wanted = releases.create_probe_spec(context, dc)
+    wanted = mesh_releases.create_probe_spec(context, dc)
     own = create_release_labels(2, wanted.mark)
     for version, more in (("1", {"status": "superseded"}), ("2", labels)):
         found = {"owner": "helm", "name": wanted.name, "status": "deployed", "version": version, **own, **more}
         metadata = {"name": f"sh.helm.release.v1.{wanted.name}.v{version}", "namespace": dc.namespace, "labels": found}
         mesh.clusters[dc.name].put({"kind": "Secret", "metadata": metadata})
-    assert bool(releases.find_change(context, dc, wanted)) is changed
+    assert bool(mesh_releases.find_change(context, dc, wanted)) is changed

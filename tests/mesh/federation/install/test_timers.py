@@ -11,9 +11,16 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import DeadlineError, UnreachableError
 from meshkit.clusters.backends.client_protocols import Member, Ref, Reply
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.install import timers
-from meshkit.mesh.federation.rotation import tokens
-from meshkit.mesh.federation.steps import datacenters, gateways, proxies, settings, trust, verify
+from meshkit.mesh.federation.install import consul_timers
+from meshkit.mesh.federation.rotation import token_rotation
+from meshkit.mesh.federation.steps import (
+    datacenter_step,
+    gateway_step,
+    proxy_step,
+    settings_step,
+    trust_step,
+    verify_step,
+)
 
 MEMBERS = b"\x0a\0\0\0\x03abc"
 
@@ -39,7 +46,7 @@ def hide_from(name: str, world: FakeFederation, monkeypatch: pytest.MonkeyPatch,
     return received
 
 
-@pytest.mark.parametrize("step", [proxies.TASK, verify.TASK])
+@pytest.mark.parametrize("step", [proxy_step.TASK, verify_step.TASK])
 def test_only_server_that_lacks_member_gets_list(
     three: FakeFederation, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -51,13 +58,13 @@ def test_only_server_that_lacks_member_gets_list(
 
 def test_server_that_has_not_joined_gets_no_list(three: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     received = hide_from("eks", three, monkeypatch, "aks", "gke")
-    timers.share_members(three.context(), three.federation.secondaries[0])
+    consul_timers.share_members(three.context(), three.federation.secondaries[0])
     assert received == []
 
 
 def test_restarted_primary_gets_list_of_secondary(three: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     received = hide_from("aks", three, monkeypatch, "eks", "gke")
-    next(each for each in tokens.STEPS if each.name == "restart").act(three.context())
+    next(each for each in token_rotation.STEPS if each.name == "restart").act(three.context())
     assert received == [MEMBERS]
 
 
@@ -66,7 +73,7 @@ def test_primary_gets_no_list_of_secondary_that_has_not_joined(
 ) -> None:
     hide_from("eks", three, monkeypatch, "aks", "gke")
     received = hide_from("aks", three, monkeypatch, "eks")
-    timers.share_members(three.context(), three.federation.primary)
+    consul_timers.share_members(three.context(), three.federation.primary)
     assert received == []
 
 
@@ -74,7 +81,7 @@ def test_primary_gets_no_list_of_secondary_that_has_not_joined(
 def test_invalid_list_is_ignored(three: FakeFederation, monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
     received = hide_from("eks", three, monkeypatch, "gke")
     three.clusters["aks"].loopback.replies["consul-server-0"] = Reply(data, ended=True, took_s=0)
-    timers.share_members(three.context(), three.federation.secondaries[0])
+    consul_timers.share_members(three.context(), three.federation.secondaries[0])
     assert received == []
 
 
@@ -83,11 +90,11 @@ def test_leader_without_ca_is_replaced_once_after_it_reaches_primary(
     monkeypatch: pytest.MonkeyPatch, *, servers: int, has_ca: bool, expected: list[str]
 ) -> None:
     world, replaced = FakeFederation(servers=servers), []
-    for step in (trust, gateways, datacenters, settings, proxies):
+    for step in (trust_step, gateway_step, datacenter_step, settings_step, proxy_step):
         step.act(world.context())
     monkeypatch.setattr(FakeConsul, "has_mesh_ca", lambda _: has_ca)
     monkeypatch.setattr(FakeConsul, "transfer_leadership", lambda consul: replaced.append(consul._datacenter))
-    prompt = timers.create_ca_prompt(world.context(), world.federation.secondaries[0])
+    prompt = consul_timers.create_ca_prompt(world.context(), world.federation.secondaries[0])
 
     def fail(*_: object) -> None:
         raise UnreachableError("No path to datacenter")
@@ -104,13 +111,13 @@ def test_leader_without_ca_is_replaced_once_after_it_reaches_primary(
 def test_tokens_wait_only_for_secondaries_that_can_have_data() -> None:
     world = FakeFederation()
     first, later = world.context(), world.context()
-    for step in (trust, gateways):
+    for step in (trust_step, gateway_step):
         step.act(first)
     world.clusters["eks"].remove(Ref("Secret", "meshkit-gossip", "consul"))  # the servers can't start
     for context in (first, later):
-        datacenters.act(context)
+        datacenter_step.act(context)
 
     with pytest.raises(DeadlineError, match=r"^eks: "):
-        settings.act(later)
-    settings.act(first)
-    assert settings.plan(first) == ()
+        settings_step.act(later)
+    settings_step.act(first)
+    assert settings_step.plan(first) == ()

@@ -14,9 +14,9 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation import upgrade_commands
-from meshkit.mesh.federation.charts.choice import get_chart
-from meshkit.mesh.federation.install import upgrade_target
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.charts.chart_choice import get_chart
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.upgrade import upgrade_plan
 
 LIGHT = described()
 OFFICIAL = replace(LIGHT, chart="hashicorp", chart_version="1.9.7")
@@ -35,7 +35,7 @@ def resolve(tmp_path: Path) -> Callable[..., UpgradeTarget]:
 
     def resolved(federation: Federation, *options: str) -> UpgradeTarget:
         mesh.federation = federation
-        return upgrade_target.resolve_target(mesh.context(), *options)
+        return upgrade_plan.resolve_target(mesh.context(), *options)
 
     return resolved
 
@@ -180,7 +180,7 @@ def test_command_contains_federation_if_there_are_several() -> None:
 def test_apply_target_changes_tag_of_image(federation: Federation, values: dict[str, Any], image: str | None) -> None:
     values = {"server": {"storage": "20Gi"}} | values
     datacenter = replace(federation.primary, values=values)
-    found = upgrade_target.apply_target(federation, datacenter, UpgradeTarget("1.22.8", "1.9.12"))
+    found = upgrade_plan.apply_target(federation, datacenter, UpgradeTarget("1.22.8", "1.9.12"))
     assert found.values.get("global", {}).get("image") == image
     assert found.values["server"] == {"storage": "20Gi"}
     assert (found.consul_version, found.chart_version) == ("1.22.8", "1.9.12")
@@ -189,21 +189,21 @@ def test_apply_target_changes_tag_of_image(federation: Federation, values: dict[
 def test_apply_target_changes_all_user_images() -> None:
     images = {"image": "r/consul:1.22.7", "imageK8S": "r/k8s:1.9.7", "imageConsulDataplane": "r/dataplane:1.9.7"}
     datacenter = replace(OFFICIAL.primary, values={"global": images})
-    found = upgrade_target.apply_target(OFFICIAL, datacenter, UpgradeTarget("2.0.3", "2.0.3")).values["global"]
+    found = upgrade_plan.apply_target(OFFICIAL, datacenter, UpgradeTarget("2.0.3", "2.0.3")).values["global"]
     assert found == {"image": "r/consul:2.0.3", "imageK8S": "r/k8s:2.0.3", "imageConsulDataplane": "r/dataplane:2.0.3"}
 
 
 def test_image_with_digest_is_refused() -> None:
     datacenter = replace(LIGHT.primary, values={"global": {"image": "consul@sha256:abc"}})
     with pytest.raises(UsageError, match="by its digest"):
-        upgrade_target.apply_target(LIGHT, datacenter, UpgradeTarget("1.22.8"))
+        upgrade_plan.apply_target(LIGHT, datacenter, UpgradeTarget("1.22.8"))
 
 
 def test_complete_upgrade_moves_chart_to_federation() -> None:
     """When all datacenters are upgraded, the chart becomes the federation's default for new datacenters."""
     aim = UpgradeTarget("2.0.3", "2.0.3")
     moved = replace(
-        OFFICIAL, datacenters=tuple(upgrade_target.apply_target(OFFICIAL, dc, aim) for dc in OFFICIAL.datacenters)
+        OFFICIAL, datacenters=tuple(upgrade_plan.apply_target(OFFICIAL, dc, aim) for dc in OFFICIAL.datacenters)
     )
     assert moved.with_chart_of(moved.primary).chart_version == "2.0.3"
     found = get_chart(moved).upgrades.complete(moved, aim)

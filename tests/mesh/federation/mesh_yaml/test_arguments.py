@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 
 def test_first_cluster_is_default_primary() -> None:

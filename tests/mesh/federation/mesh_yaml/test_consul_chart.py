@@ -10,8 +10,8 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.deploy import helm_releases
-from meshkit.mesh.federation.charts.description import ChartDescription, read_chart
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.charts.chart_description import ChartDescription, read_chart
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 OFFICIAL = "{apiVersion: v2, name: consul, version: 1.9.11, appVersion: 1.22.7}"
 

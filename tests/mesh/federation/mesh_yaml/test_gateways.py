@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments, load
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments, load
 
 GOOD = """\
 gatewayInternal: true

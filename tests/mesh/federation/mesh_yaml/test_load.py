@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from meshkit.base.config.config_files import LIMITS
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.mesh_yaml.build import load
+from meshkit.mesh.federation.mesh_yaml.mesh_file import load
 
 FULL = """\
 federation: shop

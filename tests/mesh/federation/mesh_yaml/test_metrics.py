@@ -8,7 +8,7 @@ from pathlib import Path
 from meshkit.base.model.federation import LIGHT_CHART, Federation
 from meshkit.mesh.federation.charts.official.value_checks import check_values
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
-from meshkit.mesh.federation.mesh_yaml.build import load
+from meshkit.mesh.federation.mesh_yaml.mesh_file import load
 
 MESH_YAML = """\
 metrics: true

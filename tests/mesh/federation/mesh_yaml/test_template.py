@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 from fakes.federation import described
 from meshkit.base.errors import UsageError
 from meshkit.cli.init import app
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments, load
-from meshkit.mesh.federation.mesh_yaml.template import dump, template
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments, load
+from meshkit.mesh.federation.mesh_yaml.mesh_template import dump, template
 
 CLUSTERS = ["aks", "prod=arn:aws:eks:eu-west-1:1234:cluster/prod"]
 CONTEXTS = st.text(min_size=1, max_size=30).filter(lambda t: t.isprintable() and t.strip() and "=" not in t)

@@ -15,8 +15,8 @@ from meshkit.base.kubernetes import create_namespace
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.preflight import admission, admission_objects, chart_values
-from meshkit.mesh.federation.upgrade import plan
+from meshkit.mesh.federation.preflight import admission_dry_runs, chart_checks
+from meshkit.mesh.federation.upgrade import upgrade_plan
 
 DENIED = "ValidatingAdmissionPolicy 'team' with binding 'team' denied request: add the label team"
 
@@ -79,7 +79,7 @@ def test_refused_webhook_names_light_chart(world: FakeFederation, monkeypatch: p
         cluster.validators.append(refuse(kind, DENIED))
     world.clusters["eks"].put(webhook)  # Helm doesn't have to create this one
 
-    (problem,) = chart_values.find_problems(world.context())
+    (problem,) = chart_checks.find_problems(world.context())
 
     assert problem.message == f"aks: the cluster refuses the official chart's {kind} injector"
     assert DENIED in problem.detail
@@ -91,10 +91,10 @@ def test_only_missing_claims_are_tested() -> None:
     spec = {"replicas": 3, "volumeClaimTemplates": [template]}
     servers = {"kind": "StatefulSet", "metadata": {"name": "server", "namespace": "consul"}, "spec": spec}
 
-    claims = admission_objects.create_claims(admission_objects.Workload(servers), {"data-server-0"})
+    claims = admission_dry_runs.create_claims(admission_dry_runs.Workload(servers), {"data-server-0"})
 
     assert [claim["metadata"]["name"] for claim in claims] == ["data-server-1", "data-server-2"]
-    assert admission_objects.combine_claims(claims)["spec"]["resources"]["requests"] == {"storage": "20480Mi"}
+    assert admission_dry_runs.combine_claims(claims)["spec"]["resources"]["requests"] == {"storage": "20480Mi"}
 
 
 def test_quota_for_load_balancers_fails_before_the_first_one(world: FakeFederation) -> None:
@@ -106,7 +106,9 @@ def test_quota_for_load_balancers_fails_before_the_first_one(world: FakeFederati
 
 
 def test_plan_creates_no_namespace(world: FakeFederation) -> None:
-    assert [(change.action, change.datacenter) for change in admission.plan(world.context())] == [("verify", "aks")]
+    assert [(change.action, change.datacenter) for change in admission_dry_runs.plan(world.context())] == [
+        ("verify", "aks")
+    ]
     assert world.clusters["aks"].find(Ref("Namespace", "consul")) is None
 
 
@@ -115,14 +117,14 @@ def test_limit_range_is_reported(world: FakeFederation) -> None:
         refuse("Pod", "maximum memory usage per Container is 1Gi, but limit is 4Gi")
     )
     with pytest.raises(MeshkitError, match="usage per Container is 1Gi") as raised:
-        admission.plan(world.context())
+        admission_dry_runs.plan(world.context())
     assert raised.value.hint.endswith("kubectl --context eks -n consul describe limitrange")
 
 
 def test_quota_counts_all_pods(world: FakeFederation) -> None:
     limit_containers(world, 4)
     with pytest.raises(MeshkitError, match="refuses the 5 new pods together: exceeded quota: small"):
-        admission.plan(world.context())
+        admission_dry_runs.plan(world.context())
 
 
 def test_quota_on_number_of_pods_is_reported(world: FakeFederation) -> None:
@@ -130,7 +132,7 @@ def test_quota_on_number_of_pods_is_reported(world: FakeFederation) -> None:
     metadata = {"name": "few", "namespace": "consul"}
     world.clusters["eks"].put({"kind": "ResourceQuota", "metadata": metadata, "status": status})
     with pytest.raises(MeshkitError, match="exceeded quota: few, requested: pods=5, used: pods=1, limited: pods=4"):
-        admission.plan(world.context())
+        admission_dry_runs.plan(world.context())
 
 
 def test_full_quota_fails_only_rollouts_with_extra_pod(world: FakeFederation) -> None:
@@ -139,36 +141,36 @@ def test_full_quota_fails_only_rollouts_with_extra_pod(world: FakeFederation) ->
     assert "later rollouts of deployment/consul-mesh-gateway need room for one more pod" in list_notes(world)
     limit_containers(world, 0)
     change_values(world, "server")
-    assert admission.plan(world.context()) == ()
+    assert admission_dry_runs.plan(world.context()) == ()
     change_values(world, "meshGateway")
     with pytest.raises(MeshkitError, match="the extra pod for the rollout of deployment/consul-mesh-gateway"):
-        admission.plan(world.context())
+        admission_dry_runs.plan(world.context())
 
 
 def test_only_changed_releases_are_tested(world: FakeFederation) -> None:
     runner.run(world.context())
     world.clusters["eks"].validators.append(refuse("Pod", DENIED))
-    assert admission.plan(world.context()) == ()
+    assert admission_dry_runs.plan(world.context()) == ()
     with pytest.raises(MeshkitError, match="can't install the new chart"):
-        plan.create_plan(world.context(), UpgradeTarget("2.1.2"))
+        upgrade_plan.create_plan(world.context(), UpgradeTarget("2.1.2"))
 
 
 def test_missing_permission_is_only_noted(world: FakeFederation) -> None:
     world.clusters["eks"].validators.append(refuse("Pod", 'User "ann" cannot create resource "pods" in API group ""'))
     world.clusters["eks"].faults.forbid("list", "resourcequotas")
-    admission.plan(world.context())
+    admission_dry_runs.plan(world.context())
     assert "could not be checked without permission to create pods" in list_notes(world)
 
 
 def test_policy_about_missing_service_account_is_ignored(world: FakeFederation) -> None:
     world.clusters["eks"].validators.append(refuse("Pod", "denied request: don't use the default service account"))
-    assert admission.find_problems(world.context(), world.federation.secondaries) == ()
+    assert admission_dry_runs.find_problems(world.context(), world.federation.secondaries) == ()
 
 
 def test_variable_skips_test(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     world.clusters["eks"].validators.append(refuse("Pod", DENIED))
-    monkeypatch.setenv(admission.SKIP, "1")
-    assert admission.plan(world.context()) == ()
+    monkeypatch.setenv(admission_dry_runs.SKIP, "1")
+    assert admission_dry_runs.plan(world.context()) == ()
 
 
 def test_pod_has_volumes_of_claims_and_an_existing_account() -> None:
@@ -178,7 +180,7 @@ def test_pod_has_volumes_of_claims_and_an_existing_account() -> None:
         {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "server"}, "spec": spec},
         {"kind": "Job", "metadata": {"name": "cleanup", "annotations": {"helm.sh/hook": "pre-delete"}}},
     ]
-    (workload,) = map(admission_objects.Workload, admission_objects.select_workloads(rendered, "consul", "mesh"))
-    pods = [admission_objects.create_pod(workload, accounts)["spec"] for accounts in ([], ["server"])]
+    (workload,) = map(admission_dry_runs.Workload, admission_dry_runs.select_workloads(rendered, "consul", "mesh"))
+    pods = [admission_dry_runs.create_pod(workload, accounts)["spec"] for accounts in ([], ["server"])]
     assert [pod["serviceAccountName"] for pod in pods] == ["default", "server"]
     assert pods[0]["volumes"] == [{"name": "data", "persistentVolumeClaim": {"claimName": "data-server-0"}}]

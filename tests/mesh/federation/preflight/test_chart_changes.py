@@ -8,7 +8,7 @@ import pytest
 
 from fakes.federation import described
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.preflight import chart_changes
+from meshkit.mesh.federation.preflight import chart_checks
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 
 KNOWN = replace(described(), chart="hashicorp", chart_version="1.9.11")
@@ -24,7 +24,7 @@ def find_errors(
     federation: Federation, known: Federation | None, seen: dict[str, ClusterFacts]
 ) -> list[tuple[str, str]]:
     """Return the message and the hint of each error."""
-    return [(problem.message, problem.hint) for problem in chart_changes.find_chart_changes(federation, known, seen)]
+    return [(problem.message, problem.hint) for problem in chart_checks.find_chart_changes(federation, known, seen)]
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,9 @@ from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.charts.official import value_checks
-from meshkit.mesh.federation.preflight import chart_values
-from meshkit.mesh.federation.steps import preflight
-from meshkit.mesh.federation.upgrade import plan
+from meshkit.mesh.federation.preflight import chart_checks
+from meshkit.mesh.federation.steps import preflight_step
+from meshkit.mesh.federation.upgrade import upgrade_plan
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def change(world: FakeFederation, **changes: Any) -> None:
 
 
 def find_problems(world: FakeFederation) -> list[tuple[str, str]]:
-    return [(problem.message, problem.hint) for problem in chart_values.find_problems(world.context())]
+    return [(problem.message, problem.hint) for problem in chart_checks.find_problems(world.context())]
 
 
 def test_default_values_have_no_problem(world: FakeFederation) -> None:
@@ -119,7 +119,7 @@ def test_invalid_values_are_problems(world: FakeFederation, changes: dict[str, A
     assert said == message
     assert hint in advice
     with pytest.raises(MeshkitError, match=re.escape(message)):
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
 
 
 def test_valid_certificate_names_have_no_problem(world: FakeFederation) -> None:
@@ -176,7 +176,7 @@ def test_problems_of_values_and_clusters_are_reported_together(world: FakeFedera
     change(world, values={"ui": 1, "server": True})
     world.clusters["aks"].faults.unreachable = True
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
     assert len(raised.value.errors) == 3
 
 
@@ -202,7 +202,7 @@ def test_light_chart_is_not_checked() -> None:
     light = FakeFederation()
     for helm in light.wan.helms.values():
         helm.refuses = "would be seen"
-    assert list(chart_values.find_problems(light.context())) == []
+    assert list(chart_checks.find_problems(light.context())) == []
 
 
 @pytest.mark.parametrize(
@@ -228,5 +228,5 @@ def test_upgrade_refuses_own_envoy_that_the_new_consul_would_refuse():
     light.federation = replace(light.federation, default_consul="1.22.7")
     runner.run(light.context())
     with pytest.raises(CombinedError) as raised:
-        plan.create_plan(light.context(), UpgradeTarget("2.1.1"))
+        upgrade_plan.create_plan(light.context(), UpgradeTarget("2.1.1"))
     assert raised.value.errors[0].text.startswith("Consul 2.1.1 refuses Envoy 1.36.13")

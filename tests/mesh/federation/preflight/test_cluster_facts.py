@@ -20,11 +20,11 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import own_namespaces
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import markers, runner
-from meshkit.mesh.federation.charts.official.chart import OFFICIAL
+from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
 from meshkit.mesh.federation.preflight import cluster_facts
-from meshkit.mesh.federation.preflight.capacity import Capacity, NodeCapacity
+from meshkit.mesh.federation.preflight.node_capacity import Capacity, NodeCapacity
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.steps import preflight, settings
+from meshkit.mesh.federation.steps import preflight_step, settings_step
 
 DC = Datacenter("aks", "aks", primary=True)
 CONSULS_KINDS = ("ServiceIntentions", "ProxyDefaults", "ServiceDefaults", "ServiceResolvers")
@@ -77,8 +77,8 @@ def test_required_permissions_cover_official_chart(mesh: FakeFederation, monkeyp
     controller = mesh.control()
     with record_calls(monkeypatch) as used:
         context = mesh.context()
-        preflight.plan(context)
-        settings.act(context)
+        preflight_step.plan(context)
+        settings_step.act(context)
         controller.stop()
         teardown.remove_datacenters(plans.for_removal(context), mesh.federation.datacenters, lambda _: "")
     needed = (*cluster_facts.get_required_permissions("consul"), *OFFICIAL.preflight.list_permissions("consul"))

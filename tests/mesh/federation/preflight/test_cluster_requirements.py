@@ -17,10 +17,10 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.pod_placement import Placement
 from meshkit.mesh.federation.charts.light.chart import LIGHT
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults
-from meshkit.mesh.federation.preflight import capacity, cluster_facts, cluster_requirements
+from meshkit.mesh.federation.desired import default_settings
+from meshkit.mesh.federation.preflight import cluster_facts, cluster_requirements, node_capacity
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation.steps import preflight_step
 
 CHARTS = Path(__file__).parents[4] / "charts"
 OPENSHIFT = ("security.openshift.io", "config.openshift.io")
@@ -43,7 +43,7 @@ def create_context(world: FakeFederation, **options: Any) -> Context:
     chart = options.pop("chart", "hashicorp")
     datacenters = tuple(replace(dc, **options) for dc in world.federation.datacenters)
     world.federation = replace(world.federation, chart=chart, datacenters=datacenters)
-    return defaults.resolve_defaults(world.context())
+    return default_settings.resolve_defaults(world.context())
 
 
 def observe(context: Context) -> dict[str, ClusterFacts]:
@@ -69,11 +69,11 @@ def create_notes(context: Context) -> list[str]:
 def test_preflight_reports_problems_and_notes(world: FakeFederation) -> None:
     set_nodes(world, "aks", nodes.node("", cpu="2", memory="1Gi"))
     context = create_context(world, chart="light", servers=3)
-    assert preflight.check_clusters(context, has_consul=False) == ()
+    assert preflight_step.check_clusters(context, has_consul=False) == ()
     assert any(isinstance(event, Note) and "of all nodes" in event.text for event in world.events)
     set_nodes(world, "eks")
     with pytest.raises(MeshkitError, match="eks: the cluster has no node that accepts ordinary pods"):
-        preflight.plan(context)
+        preflight_step.plan(context)
 
 
 @pytest.mark.parametrize("chart", ["light", "hashicorp"])
@@ -129,13 +129,13 @@ def test_requests_from_values_are_used(world: FakeFederation) -> None:
 def test_only_nodes_for_ordinary_pods_count(spoiled: Manifest, count: int) -> None:
     odd = {**nodes.EKS, **spoiled}
     odd["metadata"] = {"name": "odd", **spoiled.get("metadata", {})}
-    assert len(capacity.read_capacity([nodes.EKS, nodes.EKS, odd], ()).find_nodes(Placement())) == count
+    assert len(node_capacity.read_capacity([nodes.EKS, nodes.EKS, odd], ()).find_nodes(Placement())) == count
 
 
 @pytest.mark.parametrize("values", [{"server": True}, {"server": {"resources": {"requests": 5}}}, {"server": None}])
 def test_invalid_requests_are_ignored(world: FakeFederation, values: dict[str, Any]) -> None:
     federation = create_context(world, values=values).federation
-    assert capacity.list_pod_requests(federation, federation.primary)[0] == capacity.PodRequests(
+    assert node_capacity.list_pod_requests(federation, federation.primary)[0] == node_capacity.PodRequests(
         "server", 1, 0.1, 200 * 2**20, spread=True
     )
 
@@ -279,7 +279,7 @@ def test_unreadable_cluster_is_ignored(world: FakeFederation) -> None:
     [("100m", 0.1), ("2", 2), (4, 4), ("1.5Gi", 1.5 * 2**30), ("3900Mi", 3900 * 2**20), ("2M", 2e6), ("x", 0), ("", 0)],
 )
 def test_parse_quantity(quantity: object, number: float) -> None:
-    assert capacity.parse_quantity(quantity) == pytest.approx(number)
+    assert node_capacity.parse_quantity(quantity) == pytest.approx(number)
 
 
 def test_requests_match_charts_of_meshkit() -> None:
@@ -289,9 +289,9 @@ def test_requests_match_charts_of_meshkit() -> None:
     probe = yaml.safe_load((CHARTS / "mesh-probe" / "values.yaml").read_text())
     asked = [probe["resources"]["requests"]] * 2 + [probe["agent"]["resources"]["requests"]]
     for place, resource in enumerate(("cpu", "memory")):
-        total = sum(capacity.parse_quantity(each[resource]) for each in asked)
-        assert capacity.parse_quantity(capacity.PROBE[place]) == pytest.approx(total)
-        assert capacity.KEEPER[place] == probe["keeper"]["resources"]["requests"][resource]
+        total = sum(node_capacity.parse_quantity(each[resource]) for each in asked)
+        assert node_capacity.parse_quantity(node_capacity.PROBE[place]) == pytest.approx(total)
+        assert node_capacity.KEEPER[place] == probe["keeper"]["resources"]["requests"][resource]
 
 
 @pytest.mark.parametrize(

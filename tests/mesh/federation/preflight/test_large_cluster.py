@@ -10,8 +10,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.federation.charts.official.chart import OFFICIAL
-from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
+from meshkit.mesh.federation.desired import default_settings
 from meshkit.mesh.federation.preflight import cluster_facts
 
 BULK = "bulk"
@@ -31,7 +31,7 @@ def test_lists_omit_large_fields_and_other_workloads(world: FakeFederation, monk
         return found
 
     monkeypatch.setattr(cluster, "list", record)
-    datacenter = defaults.resolve_defaults(world.context()).federation.datacenters[1]
+    datacenter = default_settings.resolve_defaults(world.context()).federation.datacenters[1]
     facts = cluster_facts.observe(cluster, datacenter, world.clock, OFFICIAL.preflight.list_permissions("consul"))
 
     assert "large" in [node.name for node in facts.capacity.nodes]

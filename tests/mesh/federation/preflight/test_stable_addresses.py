@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.mesh.federation.preflight import cluster_facts, stable_addresses
+from meshkit.mesh.federation.preflight import cluster_facts, cluster_requirements
 
 
 def create_notes(world, chart="light", **options):
@@ -13,7 +13,7 @@ def create_notes(world, chart="light", **options):
     datacenters = tuple(replace(dc, **options) for dc in context.federation.datacenters)
     seen = {dc.name: cluster_facts.observe(context.kube[dc.name], dc, context.clock) for dc in datacenters}
     federation = replace(context.federation, chart=chart, datacenters=datacenters)
-    return [note.text for note in stable_addresses.create_notes(federation, seen)]
+    return [note.text for note in cluster_requirements.recommend_stable_addresses(federation, seen)]
 
 
 @pytest.mark.parametrize(("chart", "names"), [("light", "aks"), ("hashicorp", "aks, eks")])

@@ -10,7 +10,7 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation.config_entries import service_intentions, temporary_intentions
+from meshkit.mesh.federation import temporary_intentions, user_intentions
 from meshkit.mesh.federation.probe_targets import intention_probes, mesh_discovery
 from meshkit.mesh.federation.probe_targets.intention_probes import IntentionProbes
 
@@ -49,13 +49,13 @@ def test_requests_are_denied_by_default(mesh: FakeFederation) -> None:
 
 
 def test_allowed_request_must_succeed(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), Intention("mesh-probe-aks", "mesh-probe-eks", "allow"))
+    user_intentions.write(mesh.context(), Intention("mesh-probe-aks", "mesh-probe-eks", "allow"))
     assert expectations(mesh)["aks", "mesh-probe-eks"] == ("reachable",)
     assert expectations(mesh)["eks", "mesh-probe-aks"] == ("refused",)
 
 
 def test_wildcard_intention_applies(mesh: FakeFederation) -> None:
-    service_intentions.write(mesh.context(), Intention("*", "mesh-probe-eks", "allow"))
+    user_intentions.write(mesh.context(), Intention("*", "mesh-probe-eks", "allow"))
     assert expectations(mesh)["aks", "mesh-probe-eks"] == ("reachable",)
 
 
@@ -64,8 +64,8 @@ def test_intentions_are_checked_where_both_services_exist(
     mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, action: Any, seen: str
 ) -> None:
     serve(monkeypatch, "web", "api")
-    service_intentions.write(mesh.context(), Intention("web", "api", action))
-    service_intentions.write(mesh.context(), Intention("web", "elsewhere", action))
+    user_intentions.write(mesh.context(), Intention("web", "api", action))
+    user_intentions.write(mesh.context(), Intention("web", "elsewhere", action))
     found = [(e.sources, e.destinations, e.target, e.expect) for e in find(mesh).wanted if "as" in e.target]
     target = {"service": "api", "as": "web"}
     assert found == [(("aks",), ("eks",), target, (seen,)), (("eks",), ("aks",), target, (seen,))]
@@ -100,7 +100,7 @@ def test_unreachable_cluster_doesnt_prevent_checks(
 ) -> None:
     """If a cluster is unreachable, meshkit reads the intentions and the cluster's catalog from another datacenter."""
     serve(monkeypatch, "web", "api")
-    service_intentions.write(mesh.context(), Intention("web", "api", "allow"))
+    user_intentions.write(mesh.context(), Intention("web", "api", "allow"))
     before = find(mesh).wanted
     mesh.clusters[away].faults.unreachable = True
     found = find(mesh)
@@ -112,7 +112,7 @@ def test_unreachable_cluster_doesnt_prevent_checks(
 
 def test_unavailable_catalog_is_noted(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     serve(monkeypatch, "web", "api")
-    service_intentions.write(mesh.context(), Intention("web", "api", "allow"))
+    user_intentions.write(mesh.context(), Intention("web", "api", "allow"))
     mesh.wan.cut("aks", "eks")
     mesh.clusters["eks"].faults.unreachable = True
     found = find(mesh)

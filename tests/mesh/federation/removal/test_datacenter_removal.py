@@ -17,12 +17,12 @@ from meshkit.base.model.changes import Change
 from meshkit.clusters.backends.client_protocols import Consul, Ref
 from meshkit.mesh.consul.consul_names import auth_method
 from meshkit.mesh.federation import markers, runner
-from meshkit.mesh.federation.charts.official import source
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.charts.official import official_source
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.removal import datacenter_removal, teardown
 from meshkit.mesh.federation.removal.datacenter_removal import RemovalPlan
-from meshkit.mesh.federation.rotation import gossip_key, tokens
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.rotation import gossip_rotation, token_rotation
+from meshkit.mesh.federation.state_directory import State
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_secrets_that_datacenter_knows_are_replaced(three: FakeFederation, *, ke
 
 @pytest.mark.parametrize("steps", [4, -1], ids=["distributed", "in use"])
 def test_secrets_of_interrupted_rotation_are_replaced(three: FakeFederation, steps: int) -> None:
-    runner.run(three.context(), (*tokens.STEPS[2:steps], *gossip_key.STEPS[2:steps]))
+    runner.run(three.context(), (*token_rotation.STEPS[2:steps], *gossip_rotation.STEPS[2:steps]))
     known_tokens, known_keys = set(three.wan.store("gke").tokens), set(three.wan.gossip_keys("gke"))
     assert len(known_keys) == 2
     leave(three)
@@ -97,7 +97,7 @@ def test_chart_is_downloaded_before_consul_is_deleted() -> None:
     for helm in three.wan.helms.values():
         helm.repository["2.1.0"] = OFFICIAL
     runner.run(three.context())
-    for file in source.get_path(three.federation).parent.iterdir():
+    for file in official_source.get_path(three.federation).parent.iterdir():
         file.unlink()  # as on another machine
     three.wan.helms["aks"].repository.clear()
     before = three.clusters["gke"].everything()

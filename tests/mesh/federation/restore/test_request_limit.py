@@ -10,11 +10,10 @@ import pytest
 from fakes.consul import FakeConsul
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
-from meshkit.mesh.federation import lock, runner
-from meshkit.mesh.federation.backup.create import create_backup
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.restore.request_limit import send_snapshot
-from meshkit.mesh.federation.restore.restore_steps import create_steps
+from meshkit.mesh.federation import federation_lock, runner
+from meshkit.mesh.federation.backup_creation import create_backup
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.restore_steps import create_steps, send_snapshot
 
 LIMIT = "http_max_request_body_size"
 
@@ -49,7 +48,7 @@ def test_limit_is_raised_only_during_restore(mesh, monkeypatch, is_lost):
     if is_lost:
         mesh.add_cluster("aks")  # replaces the old one
 
-    with lock.held(mesh.context()) as locked:
+    with federation_lock.held(mesh.context()) as locked:
         runner.run(locked, create_steps(mesh.federation, "aks", backup))
 
     (values,) = accepted
@@ -62,9 +61,9 @@ def test_settings_and_closed_gateway_stay_with_official_chart(official, monkeypa
     context = official.context()
     primary = official.federation.primary
     snapshot = context.consul("aks").snapshot()
-    release = releases.create_consul_spec(context, primary, releases.require_gateway_addresses(context))
+    release = mesh_releases.create_consul_spec(context, primary, mesh_releases.require_gateway_addresses(context))
     closed = merge_values(release.values, {"meshGateway": {"replicas": 0}})
-    releases.install(context, "restore", primary, replace(release, values=closed))
+    mesh_releases.install(context, "restore", primary, replace(release, values=closed))
     before = json.loads(read_values(official)["server"]["extraConfig"])
     accepted = limit_requests(official, monkeypatch)
 

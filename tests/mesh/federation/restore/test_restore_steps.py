@@ -9,11 +9,11 @@ from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation import lock, runner
-from meshkit.mesh.federation.backup.archive import Backup
-from meshkit.mesh.federation.backup.create import create_backup
-from meshkit.mesh.federation.restore.restore_steps import create_steps
-from meshkit.mesh.federation.rotation import gossip_key, tokens
+from meshkit.mesh.federation import federation_lock, runner
+from meshkit.mesh.federation.backup_archive import Backup
+from meshkit.mesh.federation.backup_creation import create_backup
+from meshkit.mesh.federation.restore_steps import create_steps
+from meshkit.mesh.federation.rotation import gossip_rotation, token_rotation
 
 ENTRY = {"Kind": "service-intentions", "Name": "api", "Sources": [{"Name": "web", "Action": "allow"}]}
 
@@ -33,7 +33,7 @@ def consul(mesh: FakeFederation, name: str) -> FakeConsul:
 
 def restore(mesh: FakeFederation, backup: Backup, killer: Killer | None = None) -> None:
     """Restore the primary."""
-    with lock.held(mesh.context(killer=killer)) as locked:
+    with federation_lock.held(mesh.context(killer=killer)) as locked:
         runner.run(locked, create_steps(mesh.federation, "aks", backup))
 
 
@@ -56,7 +56,7 @@ def test_federate_refuses_to_replace_lost_data(mesh: FakeFederation, backup: Bac
     mesh.add_cluster("aks")  # replaces the old one
     with (
         pytest.raises(MeshkitError, match="aks: the primary has lost its tokens and intentions") as raised,
-        lock.held(mesh.context()) as locked,
+        federation_lock.held(mesh.context()) as locked,
     ):
         runner.run(locked)
     assert raised.value.hint == "restore the data from a backup: meshkit restore FILE"
@@ -89,7 +89,7 @@ def test_servers_read_new_management_token_before_restore(
     mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After an interrupted rotation, the servers still use the old token. The backup doesn't contain the new one."""
-    runner.run(mesh.context(), tokens.STEPS[:-2])
+    runner.run(mesh.context(), token_rotation.STEPS[:-2])
     restore_snapshot, reasons = FakeConsul.restore_snapshot, list[str]()
 
     def watch(consul: FakeConsul, content: bytes) -> None:
@@ -107,7 +107,7 @@ def test_restored_secondary_waits_for_current_tokens(
     mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The backup contains only old tokens. The primary replicates the current tokens a moment later."""
-    runner.run(mesh.context(), tokens.STEPS)
+    runner.run(mesh.context(), token_rotation.STEPS)
     restore_snapshot = FakeConsul.restore_snapshot
 
     def restore_slowly(consul: FakeConsul, content: bytes) -> None:
@@ -116,7 +116,7 @@ def test_restored_secondary_waits_for_current_tokens(
         mesh.clock.at(mesh.clock.slept_s + 2, lambda: mesh.wan.heal("eks", "aks"))
 
     monkeypatch.setattr(FakeConsul, "restore_snapshot", restore_slowly)
-    with lock.held(mesh.context()) as locked:
+    with federation_lock.held(mesh.context()) as locked:
         runner.run(locked, create_steps(mesh.federation, "eks", backup))
     assert can_connect(mesh, "eks")
 
@@ -126,7 +126,7 @@ def test_recovered_secondary_waits_for_tokens(mesh: FakeFederation, backup: Back
     mesh.add_cluster("eks")  # replaces the old one
     mesh.wan.cut("eks", "aks")
     mesh.clock.at(mesh.clock.slept_s + 5, lambda: mesh.wan.heal("eks", "aks"))
-    with lock.held(mesh.context()) as locked:
+    with federation_lock.held(mesh.context()) as locked:
         runner.run(locked, create_steps(mesh.federation, "eks", backup))
     assert can_connect(mesh, "eks")
 
@@ -135,7 +135,7 @@ def test_interrupted_restore_keeps_tokens_of_secondaries(
     mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The backup lacks the current tokens. Secondaries delete all tokens that the primary doesn't have."""
-    runner.run(mesh.context(), tokens.STEPS)
+    runner.run(mesh.context(), token_rotation.STEPS)
     new = mesh.state.secrets()
     assert new
     write_token = FakeConsul.write_token
@@ -153,15 +153,15 @@ def test_interrupted_restore_keeps_tokens_of_secondaries(
 def test_restore_revokes_tokens_of_rotation_that_backup_interrupted(mesh: FakeFederation) -> None:
     held = mesh.state.secrets()
     assert held
-    runner.run(mesh.context(), tokens.STEPS[:-1])
+    runner.run(mesh.context(), token_rotation.STEPS[:-1])
     during = create_backup(mesh.context())[0]
-    runner.run(mesh.context(), tokens.STEPS[-1:])
+    runner.run(mesh.context(), token_rotation.STEPS[-1:])
     restore(mesh, during)
     assert not {token.reveal() for token in held.tokens.values()} & set(mesh.wan.store("aks").tokens)
 
 
 def test_restore_works_after_gossip_key_was_replaced(mesh: FakeFederation, backup: Backup) -> None:
-    runner.run(mesh.context(), gossip_key.STEPS)
+    runner.run(mesh.context(), gossip_rotation.STEPS)
     mesh.add_cluster("aks")  # replaces the old one
     restore(mesh, backup)
     assert mesh.wan.reaches("eks", "aks")

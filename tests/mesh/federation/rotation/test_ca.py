@@ -13,11 +13,11 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner, shared_state, state_refresh
+from meshkit.mesh.federation import runner, shared_state
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.mesh.federation.rotation import catalog, certificates
-from meshkit.mesh.federation.rotation.ca import STEPS, STEPS_WITH_RESTARTS
-from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.rotation import ca_rotation, rotation_plans
+from meshkit.mesh.federation.rotation.ca_rotation import STEPS, STEPS_WITH_RESTARTS
+from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.pki import certs
 from meshkit.probes.control import schedule_release
 from meshkit.probes.mechanisms.http import HttpTarget
@@ -93,7 +93,7 @@ def test_lost_key_can_be_replaced(mesh: FakeFederation, monkeypatch: pytest.Monk
     assert known
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(mesh.state.path.parent / "other"))
     state = State("mesh")
-    state_refresh.refresh(state, known, lambda dc: mesh.clusters[dc.name], dict)
+    shared_state.refresh(state, known, lambda dc: mesh.clusters[dc.name], dict)
     assert not state.has_ca_key()
     with state.locked():
         runner.run(mesh.context(state=state), STEPS)
@@ -175,7 +175,7 @@ def test_renewal_does_not_use_ca_that_applications_lack(official: FakeFederation
     inject(official.clusters["eks"], "web", old)
     runner.run(official.context(), STEPS_WITH_RESTARTS[:4])
     with pytest.raises(MeshkitError, match="trust only the old CA"):
-        runner.run(official.context(), certificates.STEPS)
+        runner.run(official.context(), ca_rotation.CERTIFICATE_STEPS)
     assert certs.is_issued_by(secret_text(official.clusters["eks"].find(SERVER), "tls.crt"), old)
 
 
@@ -243,7 +243,7 @@ def test_other_machine_creates_third_ca_only_if_key_is_lost(
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(official.state.path.parent / "other"))
     official.state.import_files(files)
     with pytest.raises(MeshkitError, match="the new CA key is not on this machine"):
-        runner.run(official.next_run(), catalog.get_steps(official.federation, ["ca"]))
+        runner.run(official.next_run(), rotation_plans.get_steps(official.federation, ["ca"]))
     assert read_ca(official) == both
-    runner.run(official.next_run(), catalog.get_steps(official.federation, ["ca"], is_key_lost=True))
+    runner.run(official.next_run(), rotation_plans.get_steps(official.federation, ["ca"], is_key_lost=True))
     check_ca(official, old)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.rotation import catalog
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.rotation import rotation_plans
+from meshkit.mesh.federation.steps import trust_step
 
 
-@pytest.mark.parametrize("name", catalog.ROTATIONS)
+@pytest.mark.parametrize("name", rotation_plans.ROTATIONS)
 def test_rotation_leaves_no_outdated_copy_of_state(mesh, name):
     context = mesh.context()
 
-    runner.run(context, catalog.choose_steps(context, [name]))
+    runner.run(context, rotation_plans.choose_steps(context, [name]))
 
-    assert list(trust.plan(mesh.context())) == []
+    assert list(trust_step.plan(mesh.context())) == []

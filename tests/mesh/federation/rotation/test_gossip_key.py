@@ -13,8 +13,8 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.rotation.gossip_key import STEPS
-from meshkit.mesh.federation.state.secrets import FederationSecrets
+from meshkit.mesh.federation.rotation.gossip_rotation import STEPS
+from meshkit.mesh.federation.state_files import FederationSecrets
 
 GOSSIP = Ref("Secret", "meshkit-gossip", "consul")
 

@@ -15,10 +15,10 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import DeadlineError, UnreachableError
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.rotation import catalog
-from meshkit.mesh.federation.rotation.replacement import CHECK, HEALTH_TIMEOUT_S
-from meshkit.mesh.federation.rotation.tokens import STEPS
-from meshkit.mesh.federation.state.secrets import FederationSecrets
+from meshkit.mesh.federation.rotation import rotation_plans
+from meshkit.mesh.federation.rotation.secret_replacement import CHECK, HEALTH_TIMEOUT_S
+from meshkit.mesh.federation.rotation.token_rotation import STEPS
+from meshkit.mesh.federation.state_files import FederationSecrets
 
 
 def secrets(mesh: FakeFederation) -> FederationSecrets:
@@ -75,7 +75,7 @@ def test_rotation_continues_after_interruption_at_any_write(create: Callable[[],
 
 @pytest.mark.parametrize("name", ["tokens", "gossip-key"])
 def test_first_check_uses_full_timeout_only_after_interrupted_token_rotation(mesh: FakeFederation, name: str) -> None:
-    runner.run(mesh.context(), catalog.ROTATIONS[name][:-1])
+    runner.run(mesh.context(), rotation_plans.ROTATIONS[name][:-1])
     cut_link_beyond_health_timeout(mesh)
     with nullcontext() if name == "tokens" else pytest.raises(DeadlineError):
         runner.run(mesh.context(timeout_s=600), [CHECK])
@@ -106,12 +106,12 @@ def started(pod, time):
 @pytest.mark.parametrize("name", ["tokens", "gossip-key"])
 def test_last_check_uses_full_timeout_only_after_token_rotation(mesh: FakeFederation, name: str) -> None:
     cut_link_beyond_health_timeout(mesh)
-    assert (catalog.find_problem(mesh.context(timeout_s=600), [name]) is None) == (name == "tokens")
+    assert (rotation_plans.find_problem(mesh.context(timeout_s=600), [name]) is None) == (name == "tokens")
 
 
 def test_rotation_finishes_that_of_interrupted_removal(mesh: FakeFederation) -> None:
     old = secrets(mesh)
-    before_restart = catalog.get_steps(mesh.federation, ("gossip-key", "tokens"))[:-2]
+    before_restart = rotation_plans.get_steps(mesh.federation, ("gossip-key", "tokens"))[:-2]
     runner.run(mesh.context(), before_restart)
     runner.run(mesh.context(), STEPS)
     check_tokens(mesh, replace(old, gossip=secrets(mesh).gossip))
@@ -132,7 +132,7 @@ def test_rotation_replaces_tokens_of_official_chart(tmp_path: Path, monkeypatch:
     mesh.federation = officially(mesh.federation)
     runner.run(mesh.context())
     old = secrets(mesh)
-    runner.run(mesh.context(), catalog.get_steps(mesh.federation, ["tokens"]))
+    runner.run(mesh.context(), rotation_plans.get_steps(mesh.federation, ["tokens"]))
     new = secrets(mesh)
     for name in mesh.clusters:
         found = set(mesh.wan.store(name).tokens)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.mesh.federation.state.secrets import GOSSIP, TOKEN_NAMES, FederationSecrets
+from meshkit.mesh.federation.state_files import GOSSIP, TOKEN_NAMES, FederationSecrets
 from meshkit.mesh.pki.secret_types import GossipKey, Token
 
 SECRETS = FederationSecrets(GossipKey.create(), {name: Token.create() for name in TOKEN_NAMES})

@@ -16,8 +16,8 @@ from fakes.federation import described
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
-from meshkit.mesh.federation.state.state_directory import TOKEN_NAMES, State, known, root
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
+from meshkit.mesh.federation.state_directory import TOKEN_NAMES, State, known, root
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.certs import inspect
 

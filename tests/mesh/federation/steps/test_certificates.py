@@ -15,9 +15,9 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation import runner, server_reload
+from meshkit.mesh.federation import runner, secret_reload
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.steps import certificates
+from meshkit.mesh.federation.steps import certificate_step
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.certs import CertificateInfo
 
@@ -43,7 +43,7 @@ def list_generations(mesh: FakeFederation) -> dict[str, int]:
 
 
 def test_new_federation_has_nothing_to_renew(world: FakeFederation) -> None:
-    assert certificates.plan(world.context()) == ()
+    assert certificate_step.plan(world.context()) == ()
     runner.run(world.context())
     assert next(event for event in world.events if isinstance(event, Finished)).task == "preflight"
 
@@ -59,7 +59,7 @@ def test_renewal_restarts_no_server(mesh: FakeFederation, days: int) -> None:
     assert read_certificate(mesh, "eks").not_after > before.not_after
     assert list_generations(mesh) == generations
     for dc in mesh.federation.datacenters:
-        assert server_reload.find_outdated_servers(mesh.context(), dc) == ()
+        assert secret_reload.find_outdated_servers(mesh.context(), dc) == ()
 
 
 def test_expired_certificate_of_stopped_servers_is_renewed_first(mesh: FakeFederation) -> None:
@@ -67,32 +67,32 @@ def test_expired_certificate_of_stopped_servers_is_renewed_first(mesh: FakeFeder
     cluster = mesh.clusters["eks"]
     cluster.delete(Ref("StatefulSet", consul_names.SERVERS, "consul"))
     mesh.clock.advance(400 * DAY.total_seconds())
-    planned = certificates.plan(mesh.context())
+    planned = certificate_step.plan(mesh.context())
     assert [(change.action, change.datacenter) for change in planned] == [("replace", "aks"), ("replace", "eks")]
 
 
 def test_datacenters_are_renewed_one_after_the_other(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     mesh.clock.advance(300 * DAY.total_seconds())
-    before, reload_servers = read_certificate(mesh, "eks"), server_reload.reload_servers
+    before, reload_servers = read_certificate(mesh, "eks"), secret_reload.reload_servers
     seen = {}
 
     def reload(context: Context, task: str, datacenter: Datacenter) -> None:
         reload_servers(context, task, datacenter)
         seen[datacenter.name] = read_certificate(mesh, "eks") == before
 
-    monkeypatch.setattr(server_reload, "reload_servers", reload)
-    certificates.act(mesh.context())
+    monkeypatch.setattr(secret_reload, "reload_servers", reload)
+    certificate_step.act(mesh.context())
     assert seen == {"aks": True, "eks": False}
 
 
 def test_interrupted_renewal_continues(mesh: FakeFederation) -> None:
     """If a run is killed after it wrote the Secret, the next run reloads the servers."""
-    certificates.replace_certificate(mesh.context(), mesh.federation.datacenters[1], mesh.clock.now())
-    planned = certificates.plan(mesh.context())
+    certificate_step.replace_certificate(mesh.context(), mesh.federation.datacenters[1], mesh.clock.now())
+    planned = certificate_step.plan(mesh.context())
     why = "consul-server-0 not using the new certificate yet"
     assert planned == (Change("update", "server certificate", "eks", why),)
     runner.run(mesh.context())
-    assert certificates.plan(mesh.context()) == ()
+    assert certificate_step.plan(mesh.context()) == ()
 
 
 @pytest.mark.parametrize("lost", ["aks", "eks"])
@@ -104,7 +104,7 @@ def test_unreachable_cluster_does_not_block_others(mesh: FakeFederation, lost: s
     with pytest.raises(UnreachableError, match=f"{lost}: can't connect"):
         runner.run(mesh.context())
     assert read_certificate(mesh, other).not_after > before.not_after
-    assert server_reload.find_outdated_servers(mesh.context(), mesh.federation.datacenters[other == "eks"]) == ()
+    assert secret_reload.find_outdated_servers(mesh.context(), mesh.federation.datacenters[other == "eks"]) == ()
 
 
 def test_failed_reload_does_not_block_others(mesh: FakeFederation) -> None:
@@ -112,7 +112,7 @@ def test_failed_reload_does_not_block_others(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.forbid("patch", "secrets")
     before = read_certificate(mesh, "eks")
     with pytest.raises(MeshkitError, match="aks"):
-        certificates.act(mesh.context())
+        certificate_step.act(mesh.context())
     assert read_certificate(mesh, "eks").not_after > before.not_after
 
 
@@ -128,14 +128,14 @@ def test_clock_of_this_machine_does_not_matter(world: FakeFederation, skew: time
     for name in world.clusters:
         found = read_certificate(world, name)
         assert now - HOUR < found.not_before < now
-    assert certificates.plan(world.context()) == ()
+    assert certificate_step.plan(world.context()) == ()
 
 
 def test_certificates_are_not_renewed_early_by_a_fast_clock(mesh: FakeFederation) -> None:
     mesh.clock.advance(300 * DAY.total_seconds())
     for cluster in mesh.clusters.values():
         cluster.skew_s = -300 * DAY.total_seconds()
-    assert certificates.plan(mesh.context()) == ()
+    assert certificate_step.plan(mesh.context()) == ()
 
 
 @pytest.mark.parametrize(
@@ -150,13 +150,13 @@ def test_read_time_ignores_a_single_wrong_clock(skews: tuple[int, ...], expected
     made = FakeFederation(tuple(f"dc{number}" for number in range(len(skews))))
     for cluster, skew_s in zip(made.clusters.values(), skews, strict=True):
         cluster.skew_s = skew_s
-    assert certificates.read_time(made.context()) == made.clock.now() + timedelta(seconds=expected)
+    assert certificate_step.read_time(made.context()) == made.clock.now() + timedelta(seconds=expected)
 
 
 def test_read_time_without_reachable_clusters(world: FakeFederation) -> None:
     for cluster in world.clusters.values():
         cluster.faults.unreachable = True
-    assert certificates.read_time(world.context()) == world.clock.now()
+    assert certificate_step.read_time(world.context()) == world.clock.now()
     assert world.clock.now() < datetime(2027, 1, 1, tzinfo=UTC)
 
 
@@ -166,5 +166,5 @@ def test_plan_reads_each_clock_once(monkeypatch: pytest.MonkeyPatch) -> None:
     read = FakeCluster.clock
     calls: list[str] = []
     monkeypatch.setattr(FakeCluster, "clock", lambda self: calls.append(self.context) or read(self))
-    certificates.plan(made.context())
+    certificate_step.plan(made.context())
     assert sorted(calls) == ["aks", "eks", "gke"]

@@ -13,15 +13,15 @@ from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.base.events import Progress
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.steps import datacenters, gateways, trust
+from meshkit.mesh.federation.steps import datacenter_step, gateway_step, trust_step
 
 
 @pytest.fixture
 def world() -> FakeFederation:
     """Return two clusters in which everything except Consul is installed."""
     made = FakeFederation()
-    trust.act(made.context())
-    gateways.act(made.context())
+    trust_step.act(made.context())
+    gateway_step.act(made.context())
     return made
 
 
@@ -31,17 +31,17 @@ def list_installs(world: FakeFederation) -> dict[str, list[str]]:
 
 
 def test_act_installs_missing_releases_once(world: FakeFederation) -> None:
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     assert list_installs(world) == {"aks": ["consul"], "eks": ["consul"]}
-    assert datacenters.plan(world.context()) == ()
-    datacenters.act(world.context())
+    assert datacenter_step.plan(world.context()) == ()
+    datacenter_step.act(world.context())
     assert list_installs(world) == {"aks": ["consul"], "eks": ["consul"]}
     assert Progress("datacenters", "installing Helm release consul", "eks") in world.events
 
 
 def test_plan_of_new_federation_lists_releases() -> None:
     untouched = FakeFederation()
-    found = [(c.action, c.what, c.datacenter) for c in datacenters.plan(untouched.context())]
+    found = [(c.action, c.what, c.datacenter) for c in datacenter_step.plan(untouched.context())]
     assert found == [("create", "Helm release consul", "aks"), ("create", "Helm release consul", "eks")]
 
 
@@ -57,28 +57,28 @@ def test_plan_of_new_federation_lists_releases() -> None:
 def test_act_upgrades_only_changed_datacenter(
     world: FakeFederation, options: dict[str, Any], again: dict[str, list[str]]
 ) -> None:
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     for helm in world.wan.helms.values():
         helm.installs.clear()
     aks, eks = world.federation.datacenters
     world.federation = replace(world.federation, datacenters=(replace(aks, **options), eks))
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     assert list_installs(world) == again
 
 
 @pytest.mark.parametrize("status", ["failed", "pending-install", "pending-upgrade"])
 def test_act_installs_unfinished_release_again(world: FakeFederation, status: str) -> None:
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     world.wan.helms["aks"].leave("consul", "consul", status)
-    assert [c.why for c in datacenters.plan(world.context())] == [f"the release has the status {status}"]
-    datacenters.act(world.context())
-    assert datacenters.plan(world.context()) == ()
+    assert [c.why for c in datacenter_step.plan(world.context())] == [f"the release has the status {status}"]
+    datacenter_step.act(world.context())
+    assert datacenter_step.plan(world.context()) == ()
 
 
 def test_helm_error_in_one_cluster_does_not_stop_others(world: FakeFederation) -> None:
     world.wan.helms["eks"].fails_with = "execution error at consul/templates/x.yaml"
     with pytest.raises(MeshkitError, match=r"eks: helm: execution error at consul/templates/x\.yaml"):
-        datacenters.act(world.context())
+        datacenter_step.act(world.context())
     assert world.wan.helms["aks"].release("consul", "consul")
     assert world.wan.helms["aks"].installs == ["consul"]
 
@@ -87,21 +87,21 @@ def test_helm_errors_of_all_clusters_are_reported(world: FakeFederation) -> None
     for helm in world.wan.helms.values():
         helm.fails_with = "boom"
     with pytest.raises(CombinedError, match="2 of 2 datacenters failed") as raised:
-        datacenters.act(world.context())
+        datacenter_step.act(world.context())
     assert [error.message for error in raised.value.errors] == ["aks: helm: boom", "eks: helm: boom"]
 
 
 def test_missing_gateway_address_is_an_error(world: FakeFederation) -> None:
     world.clusters["eks"].remove(Ref("Service", "meshkit-mesh-gateway", "consul"))
     with pytest.raises(MeshkitError, match="the mesh gateway has no address"):
-        datacenters.act(world.context())
+        datacenter_step.act(world.context())
     assert list_installs(world) == {"aks": [], "eks": []}
 
 
 def test_unreachable_cluster_is_an_error(world: FakeFederation) -> None:
     world.clusters["eks"].faults.unreachable = True
     with pytest.raises(UnreachableError, match="eks: can't connect to the API server"):
-        datacenters.act(world.context())
+        datacenter_step.act(world.context())
 
 
 def change_values(mesh: FakeFederation) -> None:
@@ -120,7 +120,7 @@ def test_working_datacenters_are_updated_one_after_the_other(
     change_values(mesh)
     monkeypatch.setattr(mesh.clusters["eks"], "answer", lambda *_: (503, ""))
     with pytest.raises(MeshkitError, match="timed out"):
-        datacenters.act(mesh.context())
+        datacenter_step.act(mesh.context())
     assert list_installs(mesh) == {"aks": ["consul", "mesh-probe", "consul"], "eks": ["consul", "mesh-probe"]}
 
 
@@ -131,8 +131,8 @@ def test_mesh_is_verified_if_primary_is_not_first() -> None:
     mesh.federation = replace(mesh.federation, datacenters=(replace(aks, primary=False), replace(eks, primary=True)))
     runner.run(mesh.context())
     change_values(mesh)
-    datacenters.act(mesh.context())
-    assert datacenters.plan(mesh.context()) == ()
+    datacenter_step.act(mesh.context())
+    assert datacenter_step.plan(mesh.context()) == ()
 
 
 def test_mesh_is_verified_after_datacenter_left() -> None:
@@ -142,8 +142,8 @@ def test_mesh_is_verified_after_datacenter_left() -> None:
     first, _, last = mesh.federation.datacenters
     mesh.federation = replace(mesh.federation, datacenters=(first, last))
     change_values(mesh)
-    datacenters.act(mesh.context())
-    assert datacenters.plan(mesh.context()) == ()
+    datacenter_step.act(mesh.context())
+    assert datacenter_step.plan(mesh.context()) == ()
 
 
 def test_others_change_only_after_canary_was_verified(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -157,13 +157,13 @@ def test_others_change_only_after_canary_was_verified(monkeypatch: pytest.Monkey
         patch.setattr(gke, "answer", lambda *_: (503, ""))
         for _ in range(2):
             with pytest.raises(MeshkitError, match="timed out"):
-                datacenters.act(context)
+                datacenter_step.act(context)
     gke.rollouts[gateway] = Rollout(waits_for=lambda: "Pending")
     with pytest.raises(MeshkitError, match="gke: timed out"):
-        datacenters.act(context)
+        datacenter_step.act(context)
     assert [installs.count("consul") for installs in list_installs(mesh).values()] == [1, 1, 2]
     gke.rollouts.clear()
-    datacenters.act(context)
+    datacenter_step.act(context)
     assert [installs.count("consul") for installs in list_installs(mesh).values()] == [2, 2, 2]
 
 
@@ -171,7 +171,7 @@ def test_unhealthy_mesh_can_be_repaired(mesh: FakeFederation) -> None:
     # A repair can require changes in several datacenters, so meshkit doesn't wait for a healthy mesh in between.
     change_values(mesh)
     mesh.wan.cut("aks", "eks")
-    datacenters.act(mesh.context())
+    datacenter_step.act(mesh.context())
     assert [installs.count("consul") for installs in list_installs(mesh).values()] == [2, 2]
 
 
@@ -179,7 +179,7 @@ def test_primary_can_be_repaired_with_canary(mesh: FakeFederation) -> None:
     """Without the primary, no datacenter can pass the verification."""
     change_values(mesh)
     mesh.clusters["aks"].rollouts["StatefulSet", "consul", "consul-server"] = Rollout(waits_for=lambda: "Pending")
-    datacenters.act(replace(mesh.context(), canary="eks"))
+    datacenter_step.act(replace(mesh.context(), canary="eks"))
     assert [installs.count("consul") for installs in list_installs(mesh).values()] == [2, 2]
 
 
@@ -187,8 +187,8 @@ def test_incomplete_installation_can_be_changed_with_canary(mesh: FakeFederation
     """An earlier run may have ended before it installed the mesh probes, which the verification needs."""
     change_values(mesh)
     mesh.clusters["aks"].remove(Ref("Deployment", "mesh-probe", "consul"))
-    datacenters.act(replace(mesh.context(), canary="eks"))
-    assert datacenters.plan(mesh.context()) == ()
+    datacenter_step.act(replace(mesh.context(), canary="eks"))
+    assert datacenter_step.plan(mesh.context()) == ()
 
 
 def test_deleted_monitor_upgrades_its_release(mesh, monkeypatch):
@@ -196,7 +196,7 @@ def test_deleted_monitor_upgrades_its_release(mesh, monkeypatch):
     helm = mesh.wan.helms["eks"]
     monkeypatch.setattr(helm, "template", lambda name, *_: [monitor] if name == "mesh-probe" else [])
     helm.installs.clear()
-    (change,) = datacenters.plan(mesh.context())
+    (change,) = datacenter_step.plan(mesh.context())
     assert change.what == "podmonitors.v1.monitoring.coreos.com/mesh-keeper"
-    datacenters.act(mesh.context())
+    datacenter_step.act(mesh.context())
     assert helm.installs == ["mesh-probe"]

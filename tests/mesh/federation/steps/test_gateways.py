@@ -12,9 +12,9 @@ from fakes.kube import FakeCluster, LoadBalancers
 from meshkit.base.errors import CombinedError, DeadlineError
 from meshkit.base.events import Note, Progress
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.mesh.federation import manifests, runner
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.steps import gateways, trust
+from meshkit.mesh.federation import mesh_manifests, runner
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.steps import gateway_step, trust_step
 
 NLB = "a1b2.elb.eu-west-1.amazonaws.com"
 SERVICE = Ref("Service", "meshkit-mesh-gateway", "consul")
@@ -24,26 +24,29 @@ SERVICE = Ref("Service", "meshkit-mesh-gateway", "consul")
 def world() -> FakeFederation:
     """Return two clusters with their namespaces."""
     made = FakeFederation()
-    trust.act(made.context())
+    trust_step.act(made.context())
     return made
 
 
 def test_act_waits_for_addresses(world: FakeFederation) -> None:
-    assert [(c.action, c.datacenter) for c in gateways.plan(world.context())] == [("create", "aks"), ("create", "eks")]
-    gateways.act(world.context())
-    assert releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": "203.0.113.2"}
-    assert gateways.plan(world.context()) == ()
+    assert [(c.action, c.datacenter) for c in gateway_step.plan(world.context())] == [
+        ("create", "aks"),
+        ("create", "eks"),
+    ]
+    gateway_step.act(world.context())
+    assert mesh_releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": "203.0.113.2"}
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_act_waits_until_host_name_resolves(world: FakeFederation) -> None:
     change(world, "eks", load_balancer="aws-controller")
     world.clusters["eks"].load_balancers = LoadBalancers("", hostname=NLB, polls=3)
     world.clock.at(5, lambda: world.names.update({NLB: ["198.51.100.7", "198.51.100.8"]}))
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert world.clock.slept_s >= 5
     assert Progress("gateways", "load balancer has no hostname yet", "eks") in world.events
     assert Progress("gateways", f"load balancer's host name {NLB} does not resolve yet", "eks") in world.events
-    addresses = releases.get_gateway_addresses(world.context())
+    addresses = mesh_releases.get_gateway_addresses(world.context())
     assert addresses
     assert addresses["eks"] == NLB
 
@@ -53,19 +56,19 @@ def test_unresolvable_host_name_is_in_error(world: FakeFederation) -> None:
     with pytest.raises(
         DeadlineError, match=f"eks: timed out after 60 s: load balancer's host name {NLB} does not resolve"
     ):
-        gateways.act(world.context(timeout_s=60))
+        gateway_step.act(world.context(timeout_s=60))
 
 
 def test_progress_reports_missing_address(world: FakeFederation) -> None:
     world.clusters["eks"].load_balancers = LoadBalancers("203.0.113.9", polls=5)
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert Progress("gateways", "load balancer has no address yet", "eks") in world.events
 
 
 def test_missing_address_is_an_error_with_hints(world: FakeFederation) -> None:
     world.clusters["eks"].load_balancers = LoadBalancers("")
     with pytest.raises(DeadlineError, match=r"^eks: timed out after 60 s: load balancer has no address yet$") as raised:
-        gateways.act(world.context(timeout_s=60))
+        gateway_step.act(world.context(timeout_s=60))
     assert "kubectl --context eks -n consul describe service meshkit-mesh-gateway" in raised.value.hint
     assert "MetalLB" in raised.value.hint
     assert "datacenters.eks.gatewayAddress" in raised.value.hint
@@ -75,7 +78,7 @@ def test_missing_address_is_an_error_with_hints(world: FakeFederation) -> None:
 def test_timeout_allows_slow_load_balancer(world: FakeFederation) -> None:
     world.clusters["eks"].load_balancers = LoadBalancers("", hostname=NLB, polls=400)
     world.clock.at(1500, lambda: world.names.update({NLB: ["198.51.100.7"]}))
-    gateways.act(world.context(timeout_s=3600))
+    gateway_step.act(world.context(timeout_s=3600))
     assert world.clock.slept_s >= 1500
 
 
@@ -83,18 +86,18 @@ def test_hint_for_missing_address_names_controller(world: FakeFederation) -> Non
     change(world, "eks", load_balancer="aws-controller")
     world.clusters["eks"].load_balancers = LoadBalancers("")
     with pytest.raises(DeadlineError) as raised:
-        gateways.act(world.context(timeout_s=1))
+        gateway_step.act(world.context(timeout_s=1))
     assert raised.value.hint.startswith("check that the AWS Load Balancer Controller is running")
 
 
 def test_missing_addresses_do_not_stop_other_clusters(world: FakeFederation) -> None:
     world.add_cluster("gke")
     world.grow(("aks", "eks", "gke"))
-    trust.act(world.context())
+    trust_step.act(world.context())
     for name in ("aks", "gke"):
         world.clusters[name].load_balancers = LoadBalancers("")
     with pytest.raises(CombinedError, match="2 of 3 datacenters failed") as raised:
-        gateways.act(world.context())
+        gateway_step.act(world.context())
     assert [error.message.partition(":")[0] for error in raised.value.errors] == ["aks", "gke"]
     found = world.clusters["eks"].find(SERVICE)
     assert found
@@ -102,23 +105,23 @@ def test_missing_addresses_do_not_stop_other_clusters(world: FakeFederation) -> 
 
 
 def test_plan_waits_for_lost_address(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     found = world.clusters["eks"].find(SERVICE)
     assert found
     world.clusters["eks"].put(found | {"status": {"loadBalancer": {}}})
     world.clusters["eks"].load_balancers = LoadBalancers("203.0.113.77", polls=3)
-    (change,) = gateways.plan(world.context())
+    (change,) = gateway_step.plan(world.context())
     assert (change.action, change.what, change.datacenter) == ("await", "address of the mesh gateway", "eks")
 
 
 def test_changed_port_keeps_service_and_address(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     before = world.clusters["eks"].find(SERVICE)
     datacenters = tuple(replace(dc, gateway_port=8443) for dc in world.federation.datacenters)
     world.federation = replace(world.federation, datacenters=datacenters)
-    changes = gateways.plan(world.context())
+    changes = gateway_step.plan(world.context())
     assert [(c.action, c.what) for c in changes] == [("update", "Service meshkit-mesh-gateway, port 8443")] * 2
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     after = world.clusters["eks"].find(SERVICE)
     assert before
     assert after
@@ -128,13 +131,13 @@ def test_changed_port_keeps_service_and_address(world: FakeFederation) -> None:
 
 
 def test_fields_from_cloud_are_ignored(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     found = world.clusters["eks"].find(SERVICE)
     assert found
     found["spec"]["ports"][0]["nodePort"] = 31234
     found["metadata"]["annotations"] = {"cloud/id": "7"}
     world.clusters["eks"].put(found)
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def add_event(cluster: FakeCluster, name: str, at: str, message: str, kind: str = "Service") -> None:
@@ -151,7 +154,7 @@ def test_error_contains_latest_events_of_service(world: FakeFederation) -> None:
     add_event(eks, "a", "2026-01-01T12:00:01Z", "Ensuring load balancer")
     add_event(eks, "c", "2026-01-01T12:00:03Z", "of something else", kind="Pod")
     with pytest.raises(DeadlineError) as raised:
-        gateways.act(world.context(timeout_s=1))
+        gateway_step.act(world.context(timeout_s=1))
     assert raised.value.detail.splitlines() == [
         "event SyncLoadBalancerFailed: Ensuring load balancer",
         "event SyncLoadBalancerFailed: Error syncing load balancer: quota of NLBs exceeded",
@@ -162,7 +165,7 @@ def test_missing_permission_for_events_is_ignored(world: FakeFederation) -> None
     world.clusters["eks"].load_balancers = LoadBalancers("")
     world.clusters["eks"].faults.forbid("list", "events")
     with pytest.raises(DeadlineError, match="no address yet"):
-        gateways.act(world.context(timeout_s=1))
+        gateway_step.act(world.context(timeout_s=1))
 
 
 def change(world: FakeFederation, name: str, **options: Any) -> None:
@@ -180,21 +183,21 @@ def get_service(world: FakeFederation, name: str) -> Manifest:
 def test_address_from_user_needs_no_load_balancer(world: FakeFederation) -> None:
     world.clusters["eks"].load_balancers = LoadBalancers("")
     change(world, "eks", gateway_address="192.0.2.10")
-    gateways.act(world.context())
-    assert releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": "192.0.2.10"}
-    assert gateways.plan(world.context()) == ()
+    gateway_step.act(world.context())
+    assert mesh_releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": "192.0.2.10"}
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_unresolvable_name_from_user_is_only_noted(world: FakeFederation) -> None:
     change(world, "eks", gateway_address="mesh.corp.example")
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     said = Note("mesh.corp.example does not resolve on this machine, but must resolve in the clusters", "eks")
     assert said in world.events
 
 
 def test_new_service_has_annotations_of_platform(world: FakeFederation) -> None:
     change(world, "eks", platform="eks", load_balancer="aws-controller")
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     made = get_service(world, "eks")["metadata"]["annotations"]
     prefix = "service.beta.kubernetes.io/aws-load-balancer"
     assert made == {
@@ -203,27 +206,27 @@ def test_new_service_has_annotations_of_platform(world: FakeFederation) -> None:
         f"{prefix}-attributes": "load_balancing.cross_zone.enabled=true",
         f"{prefix}-scheme": "internet-facing",
     }
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_existing_namespace_gets_readiness_gates(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     change(world, "eks", load_balancer="aws-auto-mode")
-    assert [c.what for c in gateways.plan(world.context())] == ["namespace consul"]
-    gateways.act(world.context())
-    assert gateways.plan(world.context()) == ()
+    assert [c.what for c in gateway_step.plan(world.context())] == ["namespace consul"]
+    gateway_step.act(world.context())
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_existing_service_keeps_its_annotations(world: FakeFederation) -> None:
     # New annotations could make the cloud replace the load balancer, which would change its address.
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     change(world, "eks", platform="eks", load_balancer="aws-controller")
     change(world, "aks", gateway_port=8443)
     kept = get_service(world, "aks")
     kept["metadata"]["annotations"] = {"service.beta.kubernetes.io/aws-load-balancer-type": "nlb"}
     world.clusters["aks"].put(kept)
     change(world, "aks", load_balancer="aws-controller")
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert "annotations" not in get_service(world, "eks")["metadata"]
     assert get_service(world, "aks")["metadata"]["annotations"] == kept["metadata"]["annotations"]
 
@@ -242,83 +245,83 @@ def test_internal_load_balancer_has_annotation_of_platform(
     world: FakeFederation, balancer: str, key: str, value: str
 ) -> None:
     change(world, "eks", load_balancer=balancer, gateway_internal=True)
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert get_service(world, "eks")["metadata"]["annotations"][key] == value
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_service_is_replaced_when_load_balancer_becomes_internal(world: FakeFederation) -> None:
     change(world, "eks", load_balancer="azure")
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     before = get_service(world, "eks")
     for internal, address in ((True, "10.1.0.4"), (False, "203.0.113.40")):
         change(world, "eks", gateway_internal=internal)
         world.clusters["eks"].load_balancers = LoadBalancers(address, polls=2)
-        (found,) = gateways.plan(world.context())
+        (found,) = gateway_step.plan(world.context())
         assert (found.action, found.datacenter) == ("replace", "eks")
         assert "another address" in found.why
-        gateways.act(world.context())
+        gateway_step.act(world.context())
         after = get_service(world, "eks")
         assert after["metadata"]["uid"] != before["metadata"]["uid"]
-        assert releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": address}
+        assert mesh_releases.get_gateway_addresses(world.context()) == {"aks": "203.0.113.1", "eks": address}
         before = after
 
 
 def test_act_waits_for_deletion_of_old_load_balancer(world: FakeFederation) -> None:
     change(world, "eks", load_balancer="azure")
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     held = get_service(world, "eks")
     held["metadata"]["finalizers"] = ["service.kubernetes.io/load-balancer-cleanup"]
     world.clusters["eks"].put(held)
     change(world, "eks", gateway_internal=True)
     with pytest.raises(DeadlineError, match="load balancer not deleted yet"):
-        gateways.act(world.context(timeout_s=5))
+        gateway_step.act(world.context(timeout_s=5))
 
 
 def test_source_ranges_can_be_changed_and_removed(world: FakeFederation) -> None:
     uid = None
     for ranges in (("203.0.113.0/24",), ("198.51.100.0/24", "2001:db8::/32"), ()):
         change(world, "eks", gateway_source_ranges=ranges)
-        gateways.act(world.context())
+        gateway_step.act(world.context())
         found = get_service(world, "eks")
         assert tuple(found["spec"].get("loadBalancerSourceRanges", ())) == ranges
         assert uid in (None, found["metadata"]["uid"])
         uid = found["metadata"]["uid"]
-        assert gateways.plan(world.context()) == ()
+        assert gateway_step.plan(world.context()) == ()
 
 
 def test_annotations_from_user_can_be_added_and_removed(world: FakeFederation) -> None:
     subnet = "service.beta.kubernetes.io/azure-load-balancer-internal-subnet"
     change(world, "eks", load_balancer="azure", gateway_internal=True, gateway_annotations={subnet: "gateways"})
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert get_service(world, "eks")["metadata"]["annotations"][subnet] == "gateways"
     change(world, "eks", gateway_annotations={})
-    assert [c.action for c in gateways.plan(world.context())] == ["update"]
-    gateways.act(world.context())
+    assert [c.action for c in gateway_step.plan(world.context())] == ["update"]
+    gateway_step.act(world.context())
     assert subnet not in get_service(world, "eks")["metadata"]["annotations"]
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_damaged_options_annotation_is_repaired(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     found = get_service(world, "eks")
     found["metadata"]["annotations"] = {"meshkit.dev/gateway": "[1"}
     world.clusters["eks"].put(found)
-    assert [c.action for c in gateways.plan(world.context())] == ["update"]
+    assert [c.action for c in gateway_step.plan(world.context())] == ["update"]
 
 
 def test_official_gateways_get_traffic_before_they_are_ready(world: FakeFederation) -> None:
     world.federation = officially(world.federation)
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert [is_early(world, name) for name in ("aks", "eks")] == [True, True]
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_only_ready_gateways_get_traffic_after_run(world: FakeFederation) -> None:
     world.federation = officially(world.federation)
     runner.run(world.context())
     assert [is_early(world, name) for name in ("aks", "eks")] == [False, False]
-    assert gateways.plan(world.context()) == ()
+    assert gateway_step.plan(world.context()) == ()
 
 
 def test_plan_corrects_service_of_interrupted_run(world: FakeFederation) -> None:
@@ -326,14 +329,16 @@ def test_plan_corrects_service_of_interrupted_run(world: FakeFederation) -> None
     runner.run(world.context())
     found = world.clusters["eks"].find(SERVICE)
     assert found
-    world.clusters["eks"].apply(manifests.create_gateway_service(world.federation.datacenters[1], found, early=True))
-    assert [(c.action, c.datacenter) for c in gateways.plan(world.context())] == [("update", "eks")]
-    gateways.act(world.context())
+    world.clusters["eks"].apply(
+        mesh_manifests.create_gateway_service(world.federation.datacenters[1], found, early=True)
+    )
+    assert [(c.action, c.datacenter) for c in gateway_step.plan(world.context())] == [("update", "eks")]
+    gateway_step.act(world.context())
     assert not is_early(world, "eks")
 
 
 def test_light_gateways_get_no_traffic_before_they_are_ready(world: FakeFederation) -> None:
-    gateways.act(world.context())
+    gateway_step.act(world.context())
     assert not is_early(world, "aks")
 
 

@@ -14,8 +14,8 @@ from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
-from meshkit.mesh.federation.state.state_directory import State
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.steps import preflight_step
 from meshkit.mesh.pki import certs
 
 GOOD = ClusterFacts(
@@ -28,7 +28,7 @@ REVIEWS = Permission("list", "statefulsets", "apps")
 
 def find_problems(*clusters: ClusterFacts, state: State | None = None) -> list[str]:
     """Return the messages of all problems, and check that each has a hint."""
-    problems = list(preflight.find_problems({c.datacenter: c for c in clusters}, state or State("mesh")))
+    problems = list(preflight_step.find_problems({c.datacenter: c for c in clusters}, state or State("mesh")))
     assert all(problem.hint for problem in problems)
     return [problem.message for problem in problems]
 
@@ -84,7 +84,7 @@ def test_checks_of_one_cluster(changes: dict[str, object], lines: list[str]) -> 
 
 
 def test_permission_hint_contains_command() -> None:
-    (problem,) = preflight.find_problems({"aks": replace(GOOD, refused=(SECRETS,))}, State("mesh"))
+    (problem,) = preflight_step.find_problems({"aks": replace(GOOD, refused=(SECRETS,))}, State("mesh"))
     assert "kubectl --context aks auth can-i create secrets -n consul" in problem.hint
 
 
@@ -155,7 +155,7 @@ def test_incomplete_state_directory_is_an_error(mesh: FakeFederation, lost: str)
     (mesh.state.path / lost).unlink()
     before = {name: cluster.everything() for name, cluster in mesh.clusters.items()}
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
     assert len(raised.value.errors) == 2
     for problem in raised.value.errors:
         assert "whose state directory is missing or incomplete" in problem.message
@@ -169,7 +169,7 @@ def test_outdated_state_directory_is_an_error(mesh: FakeFederation) -> None:
     mesh.federation = replace(mesh.federation, datacenters=mesh.federation.datacenters[:1])
     mesh.state.save_identity(mesh.federation)
     with pytest.raises(MeshkitError, match=r"the cluster lists datacenters that .* doesn't contain: eks") as raised:
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
     assert "restore the newest backup" in raised.value.hint
 
 
@@ -178,7 +178,7 @@ def test_installation_in_another_namespace_is_an_error(mesh: FakeFederation) -> 
         mesh.federation, datacenters=tuple(replace(dc, namespace="other") for dc in mesh.federation.datacenters)
     )
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
     for problem in raised.value.errors:
         assert "meshkit already installed Consul in namespace consul" in problem.message
         assert problem.hint.endswith("--consul-namespace consul")
@@ -186,7 +186,7 @@ def test_installation_in_another_namespace_is_an_error(mesh: FakeFederation) -> 
 
 def test_hint_contains_option_for_other_federation(mesh: FakeFederation) -> None:
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(replace(mesh.context(), state=State("prod")))
+        preflight_step.plan(replace(mesh.context(), state=State("prod")))
     assert [problem.hint for problem in raised.value.errors] == ["choose that federation: --federation mesh"] * 2
 
 
@@ -210,7 +210,7 @@ def test_problems_of_all_clusters_are_reported_together(world: FakeFederation, t
     gke.gitversion = "v1.20.1"
     before = [world.clusters[name].everything() for name in ("aks", "eks", "gke")]
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
     assert [error.message for error in raised.value.errors] == [
         "aks: can't connect to the API server",
         "eks: no permission to create secrets in namespace consul",
@@ -227,14 +227,14 @@ def test_problems_of_all_clusters_are_reported_together(world: FakeFederation, t
 def test_single_problem_is_not_wrapped(world: FakeFederation) -> None:
     world.clusters["eks"].faults.hang_s = 10
     with pytest.raises(UnreachableError, match=r"^eks: the API server did not respond within 10 s$"):
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
 
 
 def test_terminating_namespace_is_an_error(world: FakeFederation) -> None:
     world.clusters["eks"].put({"kind": "Namespace", "metadata": {"name": "consul"}})
     world.clusters["eks"].terminate("consul")
     with pytest.raises(MeshkitError, match="eks: the namespace is being deleted"):
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
 
 
 def test_foreign_consul_is_an_error(world: FakeFederation) -> None:
@@ -244,19 +244,19 @@ def test_foreign_consul_is_an_error(world: FakeFederation) -> None:
         metadata = {"name": "consul-server", "namespace": namespace, "labels": labels}
         world.clusters["aks"].put({"kind": "StatefulSet", "metadata": metadata, "spec": spec})
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
     places = [error.message.rpartition(" ")[2] for error in raised.value.errors]
     assert places == ["consul/consul-server", "shop/consul-server"]
 
 
 def test_existing_federation_passes(mesh: FakeFederation) -> None:
-    assert preflight.plan(mesh.context()) == ()
+    assert preflight_step.plan(mesh.context()) == ()
 
 
 def test_missing_load_balancer_is_only_noted(world: FakeFederation) -> None:
     status = {"allocatable": {"cpu": "2", "memory": "4Gi"}}
     world.clusters["eks"].put({"kind": "Node", "metadata": {"name": "eks-node"}, "spec": {}, "status": status})
-    assert preflight.check_clusters(world.context(), has_consul=False) == ()
+    assert preflight_step.check_clusters(world.context(), has_consul=False) == ()
     notes = [event for event in world.events if isinstance(event, Note)]
     assert [note.scope for note in notes] == ["eks"]
     assert "may have no load balancer" in notes[0].text
@@ -265,7 +265,7 @@ def test_missing_load_balancer_is_only_noted(world: FakeFederation) -> None:
 def test_invalid_marker_is_an_error(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].patch(Ref("ConfigMap", "meshkit-federation", "consul"), {"data": {"federation.json": "{"}})
     with pytest.raises(MeshkitError, match="aks: ConfigMap meshkit-federation is invalid") as raised:
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
     assert "kubectl --context aks" in raised.value.hint
 
 
@@ -273,7 +273,7 @@ def test_another_ca_is_an_error(mesh: FakeFederation) -> None:
     (mesh.state.path / "authority.pem").unlink()
     mesh.state.ensure_authority(certs.load_profile("ca"), mesh.clock.now())
     with pytest.raises(CombinedError) as raised:
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())
     assert all("the cluster's CA differs" in error.message for error in raised.value.errors)
 
 
@@ -283,7 +283,7 @@ def test_missing_helm_is_an_error(world: FakeFederation) -> None:
         raise UsageError(f"helm is not installed, asked for {name}")
 
     with pytest.raises(UsageError, match="helm is not installed"):
-        preflight.plan(replace(world.context(), helm=missing))
+        preflight_step.plan(replace(world.context(), helm=missing))
     assert not world.state.path.exists()
 
 
@@ -292,4 +292,4 @@ def test_unsupported_downgrade_is_refused(mesh: FakeFederation) -> None:
     older = replace(eks, values={"global": {"image": "hashicorp/consul:1.21.5"}})
     mesh.federation = replace(mesh.federation, datacenters=(aks, older))
     with pytest.raises(UsageError, match=r"eks: can't downgrade Consul from 2\.1\.1 to 1\.21\.5"):
-        preflight.plan(mesh.context())
+        preflight_step.plan(mesh.context())

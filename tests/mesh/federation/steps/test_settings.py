@@ -13,9 +13,9 @@ from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Progress
 from meshkit.base.model.changes import Change
 from meshkit.mesh.consul import acl, config_entries
-from meshkit.mesh.federation import components
-from meshkit.mesh.federation.install import workloads
-from meshkit.mesh.federation.steps import datacenters, gateways, settings, trust
+from meshkit.mesh.federation import mesh_components
+from meshkit.mesh.federation.install import mesh_workloads
+from meshkit.mesh.federation.steps import datacenter_step, gateway_step, settings_step, trust_step
 
 SERVERS = ("StatefulSet", "consul", "consul-server")
 DENY = {"Name": "*", "Action": "deny"}
@@ -25,9 +25,9 @@ DENY = {"Name": "*", "Action": "deny"}
 def world() -> FakeFederation:
     """Return two clusters with Consul, whose primary has a leader."""
     made = FakeFederation()
-    for step in (trust, gateways, datacenters):
+    for step in (trust_step, gateway_step, datacenter_step):
         step.act(made.context())
-    workloads.wait_until_ready(made.context(), "test", made.federation.primary, components.SERVERS)
+    mesh_workloads.wait_until_ready(made.context(), "test", made.federation.primary, mesh_components.SERVERS)
     return made
 
 
@@ -45,7 +45,7 @@ def read_entry(world: FakeFederation, kind: str, name: str) -> dict[str, Any]:
 
 
 def test_act_writes_everything_once(world: FakeFederation) -> None:
-    lacking = [change.what for change in settings.plan(world.context())]
+    lacking = [change.what for change in settings_step.plan(world.context())]
     assert lacking == [
         *(f"ACL policy {name}" for name in acl.POLICIES),
         *(f"ACL token {name}" for name in ("agent", "dns", "mesh-gateway", "probe", "replication")),
@@ -53,27 +53,27 @@ def test_act_writes_everything_once(world: FakeFederation) -> None:
         "service-defaults with the mesh gateways' connection limits",
         "default-deny intention",
     ]
-    settings.act(world.context())
-    assert settings.plan(world.context()) == ()
+    settings_step.act(world.context())
+    assert settings_step.plan(world.context()) == ()
     assert read_entry(world, "proxy-defaults", "global")["MeshGateway"] == {"Mode": "local"}
     assert read_entry(world, "service-intentions", "*")["Sources"] == [DENY]
 
 
 def test_changed_policy_is_updated(world: FakeFederation) -> None:
-    settings.act(world.context())
+    settings_step.act(world.context())
     before = get_primary(world).policies()
     get_primary(world).write_policy("meshkit-agent", 'node_prefix "" { policy = "read" }', "older")
-    assert settings.plan(world.context()) == (
+    assert settings_step.plan(world.context()) == (
         Change("update", "ACL policy meshkit-agent", "aks", "its rules have changed"),
     )
-    settings.act(world.context())
-    assert settings.plan(world.context()) == ()
+    settings_step.act(world.context())
+    assert settings_step.plan(world.context()) == ()
     assert get_primary(world).policy_rules(acl.POLICIES) == acl.POLICIES
     assert get_primary(world).policies() == before
 
 
 def test_plan_lists_everything_without_servers() -> None:
-    changes = settings.plan(FakeFederation().context())
+    changes = settings_step.plan(FakeFederation().context())
     assert [(c.action, c.datacenter) for c in changes] == [("create", "aks")] * 4
 
 
@@ -88,7 +88,7 @@ def test_plan_lists_everything_without_servers() -> None:
 def test_proxy_defaults_keep_other_fields(world: FakeFederation, mode: dict[str, Any]) -> None:
     theirs = {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}, "Meta": {"owner": "sre"}}
     get_primary(world).write_config_entry(theirs | mode)
-    settings.act(world.context())
+    settings_step.act(world.context())
     added = {"MeshGateway": {"Mode": "local"}, "Config": config_entries.KEEPALIVE | {"protocol": "http"}}
     assert read_entry(world, "proxy-defaults", "global") == theirs | added
 
@@ -110,7 +110,7 @@ def test_concurrent_writes_are_not_lost(world: FakeFederation, monkeypatch: pyte
         return plain(self, written, **options)
 
     monkeypatch.setattr(FakeConsul, "write_config_entry", overtaken)
-    settings.act(world.context())
+    settings_step.act(world.context())
     assert read_entry(world, "proxy-defaults", "global")["Config"]["protocol"] == "http"
     assert {s["Name"]: s["Action"] for s in read_entry(world, "service-intentions", "*")["Sources"]} == {
         "web": "allow",
@@ -119,28 +119,28 @@ def test_concurrent_writes_are_not_lost(world: FakeFederation, monkeypatch: pyte
 
 
 def test_correct_proxy_defaults_are_not_written(world: FakeFederation) -> None:
-    settings.act(world.context())
+    settings_step.act(world.context())
     before = get_primary(world).config_entries("proxy-defaults")
-    settings.act(world.context())
+    settings_step.act(world.context())
     assert get_primary(world).config_entries("proxy-defaults") == before
 
 
 def test_default_deny_keeps_other_sources(world: FakeFederation) -> None:
     theirs = {"Name": "monitoring", "Action": "allow", "Description": "scrapes everything"}
     get_primary(world).write_config_entry({"Kind": "service-intentions", "Name": "*", "Sources": [theirs]})
-    settings.act(world.context())
+    settings_step.act(world.context())
     assert read_entry(world, "service-intentions", "*")["Sources"] == [theirs, DENY]
 
 
 def test_intention_that_allows_everything_is_replaced(world: FakeFederation) -> None:
     everything = {"Name": "*", "Action": "allow", "Description": "for now"}
     get_primary(world).write_config_entry({"Kind": "service-intentions", "Name": "*", "Sources": [everything]})
-    settings.act(world.context())
+    settings_step.act(world.context())
     assert [s["Action"] for s in read_entry(world, "service-intentions", "*")["Sources"]] == ["deny"]
 
 
 def test_changed_token_is_updated(world: FakeFederation) -> None:
-    settings.act(world.context())
+    settings_step.act(world.context())
     held = world.state.secrets()
     assert held
     secret = held.tokens["agent"].reveal()
@@ -148,8 +148,8 @@ def test_changed_token_is_updated(world: FakeFederation) -> None:
     before = consul.token(secret)
     assert before
     consul.write_token(secret, before["AccessorID"], {"Policies": []})
-    assert [c.what for c in settings.plan(world.context())] == ["ACL token agent"]
-    settings.act(world.context())
+    assert [c.what for c in settings_step.plan(world.context())] == ["ACL token agent"]
+    settings_step.act(world.context())
     after = consul.token(secret)
     assert after
     assert after["AccessorID"] == before["AccessorID"]
@@ -159,7 +159,7 @@ def test_changed_token_is_updated(world: FakeFederation) -> None:
 def test_missing_leader_is_an_error(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FakeConsul, "leader", lambda _: "")
     with pytest.raises(DeadlineError, match=r"^aks: timed out after 60 s: Consul servers have no leader yet$"):
-        settings.act(world.context())
+        settings_step.act(world.context())
 
 
 def test_state_directory_without_tokens_is_an_error(world: FakeFederation) -> None:
@@ -167,7 +167,7 @@ def test_state_directory_without_tokens_is_an_error(world: FakeFederation) -> No
     consul = context.consul("aks")
     (world.state.path / "secrets.json").unlink()
     with pytest.raises(MeshkitError, match="contains no tokens") as raised:
-        settings.write_acls(context, consul)
+        settings_step.write_acls(context, consul)
     assert raised.value.hint == "restore the state directory from a backup"
 
 
@@ -175,7 +175,7 @@ def test_state_directory_without_tokens_is_an_error(world: FakeFederation) -> No
 def installed() -> FakeFederation:
     """Return two clusters in which everything except Consul is installed."""
     made = FakeFederation()
-    for step in (trust, gateways):
+    for step in (trust_step, gateway_step):
         step.act(made.context())
     return made
 
@@ -202,11 +202,11 @@ def use_rollout(installed: FakeFederation, rollout: Rollout) -> None:
 
 def test_timeout_error_describes_pod(installed: FakeFederation) -> None:
     use_rollout(installed, Rollout(waits_for=lambda: "CrashLoopBackOff"))
-    datacenters.act(installed.context())
+    datacenter_step.act(installed.context())
     with pytest.raises(
         DeadlineError, match=r"^aks: timed out after 60 s: the Consul server did not respond$"
     ) as raised:
-        settings.act(installed.context())
+        settings_step.act(installed.context())
     assert raised.value.detail.splitlines() == [
         "pod consul-server-0: Pending",
         "  container server: CrashLoopBackOff",
@@ -219,12 +219,12 @@ def test_timeout_error_describes_pod(installed: FakeFederation) -> None:
 
 def test_pod_that_cannot_start_ends_wait(installed: FakeFederation) -> None:
     use_rollout(installed, Rollout(image_missing=True))
-    datacenters.act(installed.context())
+    datacenter_step.act(installed.context())
     with pytest.raises(
         MeshkitError,
         match=r"^aks: pod consul-server-0: can't pull image docker.io/hashicorp/consul:2.1.1: ErrImageNeverPull$",
     ) as raised:
-        settings.act(installed.context())
+        settings_step.act(installed.context())
     assert installed.clock.slept_s < 15
     assert "event BackOff: Back-off restarting" in raised.value.detail
     assert raised.value.hint == "look for the cause: kubectl --context aks -n consul describe pod consul-server-0"
@@ -235,6 +235,6 @@ def test_wait_continues_after_unreachable_api_server(installed: FakeFederation) 
     use_rollout(installed, Rollout(polls=30))
     installed.clock.at(installed.clock.slept_s + 2, lambda: setattr(faults, "unreachable", True))
     installed.clock.at(installed.clock.slept_s + 9, lambda: setattr(faults, "unreachable", False))
-    datacenters.act(installed.context())
-    settings.act(installed.context())
+    datacenter_step.act(installed.context())
+    settings_step.act(installed.context())
     assert Progress("settings", "can't connect to the API server", "aks") in installed.events

@@ -14,8 +14,8 @@ from meshkit.base.events import Progress
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import KEEPALIVE
-from meshkit.mesh.federation.charts.official import resources
-from meshkit.mesh.federation.steps import settings
+from meshkit.mesh.federation.charts.official import entry_resources
+from meshkit.mesh.federation.steps import settings_step
 
 PROXY_DEFAULTS = Ref("ProxyDefaults", "global", "consul")
 INJECTOR = Ref("Deployment", "consul-connect-injector", "consul")
@@ -34,19 +34,19 @@ def get_mode(mesh: FakeFederation) -> str:
 
 def create_proxy_defaults(namespace: str = "consul", **spec: Any) -> dict[str, Any]:
     """Return a ProxyDefaults resource of a user."""
-    kind = {"apiVersion": resources.API_VERSION, "kind": "ProxyDefaults"}
+    kind = {"apiVersion": entry_resources.API_VERSION, "kind": "ProxyDefaults"}
     return {**kind, "metadata": {"name": "global", "namespace": namespace}, "spec": spec}
 
 
 def test_act_writes_resources_once(mesh: FakeFederation, controller: FakeController) -> None:
     del controller
     cluster = mesh.clusters["aks"]
-    settings.act(mesh.context())
-    assert settings.plan(mesh.context()) == ()
+    settings_step.act(mesh.context())
+    assert settings_step.plan(mesh.context()) == ()
     assert get_mode(mesh) == "local"
     found = [cluster.find(PROXY_DEFAULTS), cluster.find(Ref("ServiceIntentions", "meshkit.any", "consul"))]
     assert [f and f["metadata"]["labels"] for f in found] == [{"app.kubernetes.io/managed-by": "meshkit"}] * 2
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     assert [cluster.find(PROXY_DEFAULTS), cluster.find(Ref("ServiceIntentions", "meshkit.any", "consul"))] == found
 
 
@@ -66,7 +66,7 @@ def test_act_waits_for_controller(mesh: FakeFederation, controller: FakeControll
     assert lacking
     cluster.remove(ref)
     mesh.clock.at(mesh.clock.slept_s + 5, lambda: cluster.put(lacking))
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     assert [e for e in mesh.events if isinstance(e, Progress) and e.text.startswith(reason)]
     assert get_mode(mesh) == "local"
 
@@ -79,7 +79,7 @@ def test_act_waits_for_ca_of_webhooks(mesh: FakeFederation, controller: FakeCont
     bare = [hook | {"clientConfig": {}} for hook in webhooks["webhooks"]]
     cluster.put(webhooks | {"webhooks": bare})
     mesh.clock.at(mesh.clock.slept_s + 5, lambda: cluster.put(webhooks))
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     assert [e for e in mesh.events if isinstance(e, Progress) and e.text == "Consul's webhooks have no CA yet"]
 
 
@@ -89,7 +89,7 @@ def test_timeout_error_describes_injector(mesh: FakeFederation, controller: Fake
     cluster.rollouts["Deployment", "consul", INJECTOR.name] = Rollout(waits_for=lambda: "CrashLoopBackOff")
     cluster.pod_logs[f"{INJECTOR.name}-6d5f8b9c4-0", "sidecar"] = "no auth method\n"
     with pytest.raises(DeadlineError, match="Consul's injector not available yet") as raised:
-        settings.act(mesh.context(timeout_s=2))
+        settings_step.act(mesh.context(timeout_s=2))
     assert "sidecar: CrashLoopBackOff" in raised.value.detail
     assert "no auth method" in raised.value.detail
 
@@ -99,7 +99,7 @@ def test_resource_of_user_keeps_other_fields(mesh: FakeFederation, controller: F
     del controller
     cluster = mesh.clusters["aks"]
     cluster.put(create_proxy_defaults(namespace, config={"protocol": "http"}, meshGateway={"mode": "none"}))
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     (found,) = cluster.every("ProxyDefaults")
     assert found["spec"] == {"config": KEEPALIVE | {"protocol": "http"}, "meshGateway": {"mode": "local"}}
     assert get_mode(mesh) == "local"
@@ -110,7 +110,7 @@ def test_entry_of_user_keeps_other_fields(mesh: FakeFederation, controller: Fake
     del controller
     entry = {"Kind": "proxy-defaults", "Name": "global", "Config": {"protocol": "http"}, "Meta": {"team": "a"}}
     mesh.wan.store("aks").put(entry)
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     held = mesh.wan.store("aks").entries["proxy-defaults", "global"]
     assert (held["Config"]["protocol"], held["Meta"], get_mode(mesh)) == ("http", {"team": "a"}, "local")
     assert mesh.clusters["aks"].every("ProxyDefaults") == []
@@ -118,13 +118,13 @@ def test_entry_of_user_keeps_other_fields(mesh: FakeFederation, controller: Fake
 
 def test_permanent_sync_failure_is_an_error(mesh: FakeFederation, controller: FakeController) -> None:
     del controller
-    meta = {resources.DATACENTER: "eks"}
+    meta = {entry_resources.DATACENTER: "eks"}
     mesh.wan.store("aks").put({"Kind": "proxy-defaults", "Name": "global", "Config": {}, "Meta": meta})
     mesh.clusters["aks"].put(create_proxy_defaults(config={"protocol": "http"}))
     with pytest.raises(
         MeshkitError, match="Consul did not apply ProxyDefaults global: ExternallyManagedConfig"
     ) as raised:
-        settings.act(mesh.context())
+        settings_step.act(mesh.context())
     assert raised.value.hint.startswith("delete the resource in the datacenter that the message names")
     assert raised.value.detail == 'config entry managed in different datacenter: "eks"'
 
@@ -142,7 +142,7 @@ def test_concurrently_created_resource_is_kept(
         return plain(manifest)
 
     monkeypatch.setattr(cluster, "create", create)
-    settings.act(mesh.context())
+    settings_step.act(mesh.context())
     (found,) = cluster.every("ProxyDefaults")
     assert found["spec"] == {"config": KEEPALIVE | {"protocol": "tcp"}, "meshGateway": {"mode": "local"}}
 
@@ -161,5 +161,5 @@ def test_concurrently_changed_resource_is_kept(
 
     monkeypatch.setattr(cluster, "patch", patch)
     with pytest.raises(MeshkitError, match="another program keeps changing the proxy-defaults global"):
-        settings.act(mesh.context())
+        settings_step.act(mesh.context())
     assert (cluster.find(PROXY_DEFAULTS) or {})["spec"] == {"config": {"protocol": "tcp"}}

@@ -12,7 +12,7 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.steps import trust_step
 from meshkit.mesh.pki import certs
 
 YEAR = timedelta(days=365)
@@ -80,13 +80,13 @@ def test_server_certificate_is_renewed_after_two_thirds_of_its_life(
 ) -> None:
     before, authority = get_server_fingerprint(mesh, "eks"), read_secret(mesh, "eks", consul_names.CA, "tls.crt")
     mesh.clock.advance(age.total_seconds())
-    changes = trust.plan(mesh.context())
+    changes = trust_step.plan(mesh.context())
     assert {c.action for c in changes} == ({"replace"} if replaced else set())
     assert {c.datacenter for c in changes} == ({"aks", "eks"} if replaced else set())
-    trust.act(mesh.context())
+    trust_step.act(mesh.context())
     assert (get_server_fingerprint(mesh, "eks") != before) is replaced
     assert read_secret(mesh, "eks", consul_names.CA, "tls.crt") == authority
-    assert trust.plan(mesh.context()) == ()
+    assert trust_step.plan(mesh.context()) == ()
 
 
 def test_certificate_with_other_names_is_replaced(mesh: FakeFederation) -> None:
@@ -95,11 +95,11 @@ def test_certificate_with_other_names_is_replaced(mesh: FakeFederation) -> None:
     mesh.state.save_server_certificate("eks", *other)
     for name in (consul_names.SERVER_CERT, consul_names.FUTURE_CERTS):
         mesh.clusters["eks"].remove(Ref("Secret", name, "consul"))
-    change, _ = trust.plan(mesh.context())
+    change, _ = trust_step.plan(mesh.context())
     assert (change.action, change.datacenter) == ("replace", "eks")
     assert change.why == "DNS names or IP addresses have changed"
-    trust.act(mesh.context())
-    assert trust.plan(mesh.context()) == ()
+    trust_step.act(mesh.context())
+    assert trust_step.plan(mesh.context()) == ()
 
 
 def test_certificate_has_names_from_values(mesh: FakeFederation) -> None:
@@ -109,10 +109,10 @@ def test_certificate_has_names_from_values(mesh: FakeFederation) -> None:
         aks, eks = mesh.federation.datacenters
         eks = replace(eks, values={"global": {"tls": tls}})
         mesh.federation = replace(mesh.federation, datacenters=(aks, eks))
-        replaced = [(each.datacenter, each.why) for each in trust.plan(mesh.context()) if each.action == "replace"]
+        replaced = [(each.datacenter, each.why) for each in trust_step.plan(mesh.context()) if each.action == "replace"]
         assert replaced == [("eks", "DNS names or IP addresses have changed")] * 2  # also the future certificates
-        trust.act(mesh.context())
-        assert trust.plan(mesh.context()) == ()
+        trust_step.act(mesh.context())
+        assert trust_step.plan(mesh.context()) == ()
         found = certs.inspect(read_secret(mesh, "eks", consul_names.SERVER_CERT, "tls.crt")).sans
         assert found.dns == (*profile.dns, *(name for name in dns if name != "localhost"))
         assert found.ip == (*profile.ip, *(["2001:db8::1"] if ip else []))
@@ -130,10 +130,10 @@ def test_deleted_or_changed_secret_is_restored(mesh: FakeFederation, secret: str
         mesh.clusters["eks"].remove(ref)
     else:
         mesh.clusters["eks"].patch(ref, {"data": dict.fromkeys(before["data"], "Zm9yZWlnbg==")})
-    (change,) = trust.plan(mesh.context())
+    (change,) = trust_step.plan(mesh.context())
     expected = {"deleted": "create", "changed": "update"}[damage]
     assert (change.action, change.what, change.datacenter) == (expected, f"Secret {secret}", "eks")
-    trust.act(mesh.context())
+    trust_step.act(mesh.context())
     after = mesh.clusters["eks"].find(ref)
     assert after
     assert after["data"] == before["data"]
@@ -143,7 +143,7 @@ def test_additional_labels_are_ignored(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].patch(
         Ref("Secret", consul_names.GOSSIP, "consul"), {"metadata": {"labels": {"cost-center": "7"}}, "immutable": False}
     )
-    assert trust.plan(mesh.context()) == ()
+    assert trust_step.plan(mesh.context()) == ()
 
 
 def test_new_namespace_is_labeled(mesh: FakeFederation) -> None:
@@ -155,7 +155,7 @@ def test_new_namespace_is_labeled(mesh: FakeFederation) -> None:
 def test_existing_namespace_is_not_changed(world: FakeFederation) -> None:
     made = world.clusters["aks"].put({"kind": "Namespace", "metadata": {"name": "consul", "labels": {"team": "sre"}}})
     for _ in range(2):
-        trust.act(world.context())
+        trust_step.act(world.context())
         assert world.clusters["aks"].find(Ref("Namespace", "consul")) == made
     assert world.clusters["aks"].find(Ref("ConfigMap", "meshkit-federation", "consul"))
 
@@ -174,14 +174,14 @@ def test_marker_is_written_before_secrets(world: FakeFederation, monkeypatch: py
 
     monkeypatch.setattr(cluster, "apply", watch(cluster.apply))
     monkeypatch.setattr(cluster, "create", watch(cluster.create))
-    trust.act(world.context())
+    trust_step.act(world.context())
     assert written[:2] == ["Namespace", "ConfigMap"]
     # The marker gets the generation of the stored state.
     assert set(written[2:]) == {"Secret", "ConfigMap", "NetworkPolicy"}
 
 
 def test_plan_creates_nothing(world: FakeFederation) -> None:
-    changes = trust.plan(world.context())
+    changes = trust_step.plan(world.context())
     assert changes[0].what == f"CA, gossip key and ACL tokens in {world.state.path}"
     assert [c.datacenter for c in changes] == ["", "aks", "eks"]
     assert not world.state.path.exists()
@@ -190,7 +190,7 @@ def test_plan_creates_nothing(world: FakeFederation) -> None:
 def test_changed_layout_is_written_everywhere(mesh: FakeFederation) -> None:
     mesh.add_cluster("gke")
     mesh.grow(("aks", "eks", "gke"))
-    found = [(c.action, c.what, c.datacenter) for c in trust.plan(mesh.context())]
+    found = [(c.action, c.what, c.datacenter) for c in trust_step.plan(mesh.context())]
     assert found == [
         ("update", f"desired state in {mesh.state.path}", ""),
         ("update", "ConfigMap meshkit-federation", "aks"),

@@ -18,9 +18,8 @@ from meshkit.base.events import Note
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem
 from meshkit.mesh.checks import link_checks
-from meshkit.mesh.federation import mesh_request
-from meshkit.mesh.federation.config_entries import temporary_intentions
-from meshkit.mesh.federation.steps import verify
+from meshkit.mesh.federation import mesh_request, temporary_intentions
+from meshkit.mesh.federation.steps import verify_step
 
 KIND = "service-intentions"
 AKS, EKS = "mesh-probe-aks", "mesh-probe-eks"
@@ -41,12 +40,12 @@ DENY_ALL = {"*": [("*", "deny")]}
 
 
 def test_act_removes_temporary_intentions(mesh: FakeFederation) -> None:
-    verify.act(mesh.context())
+    verify_step.act(mesh.context())
     assert read_entries(mesh) == DENY_ALL
 
 
 def test_plan_always_includes_requests(mesh: FakeFederation) -> None:
-    (change,) = verify.plan(mesh.context())
+    (change,) = verify_step.plan(mesh.context())
     assert change.action == "verify"
     assert change.what == "requests between all datacenters, with and without an intention that allows them"
 
@@ -89,7 +88,7 @@ def test_outdated_address_delays_requests_only_after_start_of_server(
     set_uptime(outdated.clusters["eks"], uptime_s)
     begin = outdated.clock.monotonic()
 
-    verify.act(outdated.context(timeout_s=timeout_s))
+    verify_step.act(outdated.context(timeout_s=timeout_s))
 
     assert outdated.clock.monotonic() - begin == pytest.approx(expected_s, abs=10)
     assert read_entries(outdated) == DENY_ALL
@@ -100,7 +99,7 @@ def test_failing_request_is_an_error(mesh: FakeFederation, monkeypatch: pytest.M
     with pytest.raises(
         DeadlineError, match=r"^eks to aks: timed out after 60 s: request still fails although an intention allows it$"
     ) as raised:
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
     assert raised.value.hint == "find the cause: meshkit check --deep"
     assert read_entries(mesh) == DENY_ALL
 
@@ -117,7 +116,7 @@ def test_failing_request_is_an_error(mesh: FakeFederation, monkeypatch: pytest.M
 def test_only_response_of_target_probe_counts(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, body: str) -> None:
     monkeypatch.setattr(mesh.clusters["eks"], "answer", lambda *_: (200, body))
     with pytest.raises(DeadlineError, match="eks to aks"):
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
 
 
 def test_request_that_passes_without_intention_is_an_error(
@@ -125,13 +124,13 @@ def test_request_that_passes_without_intention_is_an_error(
 ) -> None:
     monkeypatch.setattr(mesh.clusters["aks"], "answer", lambda *_: (200, f'{{"service": "{EKS}"}}'))
     with pytest.raises(DeadlineError, match=r"aks to eks: .* request still succeeds although no intention allows it"):
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
 
 
 def test_failed_health_check_is_in_error(mesh: FakeFederation) -> None:
     mesh.wan.cut("aks", "eks")
     with pytest.raises(DeadlineError, match=r"^mesh: timed out after 60 s: check .* does not pass yet: ") as raised:
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
     assert raised.value.hint == "run all health checks: meshkit check"
     assert read_entries(mesh) == DENY_ALL
 
@@ -140,15 +139,15 @@ def test_failed_health_check_is_in_error(mesh: FakeFederation) -> None:
 @pytest.mark.parametrize("place", [1, 2, 3, 4])
 def test_next_run_removes_intentions_of_interrupted_run(mesh: FakeFederation, moment: Any, place: int) -> None:
     with pytest.raises(Killed):
-        verify.act(mesh.context(killer=Killer(place, moment)))
-    verify.act(mesh.context())
+        verify_step.act(mesh.context(killer=Killer(place, moment)))
+    verify_step.act(mesh.context())
     assert read_entries(mesh) == DENY_ALL
 
 
 def test_interrupted_run_leaves_intentions(mesh: FakeFederation) -> None:
     # A run that is killed can't delete its temporary intentions.
     with pytest.raises(Killed):
-        verify.act(mesh.context(killer=Killer(2, "after")))
+        verify_step.act(mesh.context(killer=Killer(2, "after")))
     assert {AKS, EKS} <= read_entries(mesh).keys()
 
 
@@ -165,7 +164,7 @@ def test_intention_of_user_is_expected_and_kept(mesh: FakeFederation, destinatio
     others = [{"Name": "*", "Action": "deny"}] if destination == "*" else []
     write_entry(mesh, destination, source, *others)
     before = mesh.context().consul("aks").config_entries(KIND)
-    verify.act(mesh.context())
+    verify_step.act(mesh.context())
     assert mesh.context().consul("aks").config_entries(KIND)[0]["Sources"] == before[0]["Sources"]
     assert read_entries(mesh)[destination][0] == (source["Name"], source["Action"])
     notes = [event for event in mesh.events if isinstance(event, Note)]
@@ -176,14 +175,14 @@ def test_allowed_request_of_user_must_pass(mesh: FakeFederation, monkeypatch: py
     write_entry(mesh, EKS, {"Name": AKS, "Action": "allow"})
     monkeypatch.setattr(mesh.clusters["aks"], "answer", lambda *_: (503, ""))
     with pytest.raises(DeadlineError, match=r"aks to eks: .* request still fails although an intention allows it"):
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
     assert read_entries(mesh)[EKS] == [(AKS, "allow")]
 
 
 def test_intention_with_permissions_is_kept(mesh: FakeFederation) -> None:
     permissions = [{"Action": "allow", "HTTP": {"PathPrefix": "/health"}}]
     write_entry(mesh, EKS, {"Name": AKS, "Permissions": permissions})
-    verify.act(mesh.context())
+    verify_step.act(mesh.context())
     (found,) = [e for e in mesh.context().consul("aks").config_entries(KIND) if e["Name"] == EKS]
     assert found["Sources"][0]["Permissions"] == permissions
 
@@ -191,7 +190,7 @@ def test_intention_with_permissions_is_kept(mesh: FakeFederation) -> None:
 def test_intentions_of_other_services_are_not_written(mesh: FakeFederation) -> None:
     write_entry(mesh, "api", {"Name": "web", "Action": "allow"})
     (before,) = [e for e in mesh.context().consul("aks").config_entries(KIND) if e["Name"] == "api"]
-    verify.act(mesh.context())
+    verify_step.act(mesh.context())
     (after,) = [e for e in mesh.context().consul("aks").config_entries(KIND) if e["Name"] == "api"]
     assert after == before
 
@@ -206,7 +205,7 @@ def test_failed_write_removes_earlier_intentions(mesh: FakeFederation, monkeypat
 
     monkeypatch.setattr(FakeConsul, "write_config_entry", fails_for_aks)
     with pytest.raises(MeshkitError, match="aks: consul: no"):
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
     assert read_entries(mesh) == DENY_ALL
 
 
@@ -216,7 +215,7 @@ def test_intentions_of_concurrent_run_are_kept(mesh: FakeFederation) -> None:
     with temporary_intentions.allow_temporarily(
         context, [pair], temporary_intentions.create_run_owner(context, float("inf"))
     ):
-        verify.act(mesh.context())
+        verify_step.act(mesh.context())
         assert read_entries(mesh) == DENY_ALL | {EKS: [(AKS, "allow")]}
     assert read_entries(mesh) == DENY_ALL
     (note,) = [event for event in mesh.events if isinstance(event, Note)]
@@ -241,7 +240,7 @@ def test_probe_run_that_starts_during_the_requests_causes_no_error(
 
     monkeypatch.setattr(mesh_request, "find_difference", start_probe_run)
 
-    verify.act(mesh.context())
+    verify_step.act(mesh.context())
 
     assert read_entries(mesh) == DENY_ALL | {EKS: [(AKS, "allow")]}
     assert [event.scope for event in mesh.events if isinstance(event, Note)] == ["aks to eks"]

@@ -17,10 +17,10 @@ from meshkit.base.model.changes import DatacenterUpgrade, UpgradeTarget
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import drift, runner
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import merge
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.steps import datacenters
-from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan
+from meshkit.mesh.federation.desired import settings_merge
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.steps import datacenter_step
+from meshkit.mesh.federation.upgrade import datacenter_upgrades, upgrade_plan
 
 NEW = UpgradeTarget("1.22.8")
 
@@ -60,14 +60,14 @@ def context(mesh: FakeFederation, **options: Any) -> Context:
 
 def upgrade(mesh: FakeFederation, target: UpgradeTarget = NEW, **options: Any) -> tuple[DatacenterUpgrade, ...]:
     opened = context(mesh, **options)
-    moves = plan.create_plan(opened, target)
+    moves = upgrade_plan.create_plan(opened, target)
     datacenter_upgrades.upgrade_all(opened, moves)
     return moves
 
 
 def test_plan_starts_with_primary_and_changes_nothing(mesh: FakeFederation) -> None:
     before = {name: cluster.everything() for name, cluster in mesh.clusters.items()}
-    moves = plan.create_plan(context(mesh), NEW)
+    moves = upgrade_plan.create_plan(context(mesh), NEW)
     assert [(m.datacenter.name, m.before.consul, m.target.consul, m.is_done) for m in moves] == [
         ("aks", "1.22.7", "1.22.8", False),
         ("eks", "1.22.7", "1.22.8", False),
@@ -100,9 +100,9 @@ def test_failed_canary_stops_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(mesh.clusters["gke"], "answer", lambda *_: (503, ""))
         with pytest.raises(MeshkitError, match=r"upgrade to Consul 1\.22\.8 stopped at gke: "):
-            datacenter_upgrades.upgrade_all(opened, plan.create_plan(opened, NEW))
+            datacenter_upgrades.upgrade_all(opened, upgrade_plan.create_plan(opened, NEW))
     assert versions(mesh) == {"aks": "1.22.7", "eks": "1.22.7", "gke": "1.22.8", "k3s": "1.22.7"}
-    datacenter_upgrades.upgrade_all(opened, plan.create_plan(opened, NEW))
+    datacenter_upgrades.upgrade_all(opened, upgrade_plan.create_plan(opened, NEW))
     assert set(versions(mesh).values()) == {"1.22.8"}
 
 
@@ -113,7 +113,7 @@ def test_failed_verification_of_group_names_all_its_datacenters(monkeypatch: pyt
     answer = k3s.answer
     monkeypatch.setattr(k3s, "answer", lambda *call: (503, "") if image(k3s) == "1.22.8" else answer(*call))
     with pytest.raises(MeshkitError, match=r"stopped at gke, k3s \(finished: eks, aks\): k3s to aks: ") as raised:
-        datacenter_upgrades.upgrade_all(opened, plan.create_plan(opened, NEW))
+        datacenter_upgrades.upgrade_all(opened, upgrade_plan.create_plan(opened, NEW))
     assert raised.value.hint == (
         "fix the problem and continue: meshkit upgrade --consul-version 1.22.8 --canary eks --parallel 2. "
         "You can also go back: meshkit upgrade --consul-version 1.22.7 --force"
@@ -134,7 +134,7 @@ def test_upgrade_keeps_variant_of_image(mesh: FakeFederation) -> None:
     assert versions(mesh) == {"aks": "1.22.8-ent-ubi", "eks": "1.22.8-ent-ubi"}
     assert all(move.is_done for move in upgrade(mesh))
     known = context(mesh).federation
-    assert merge.resolve(known, known, None).datacenters == known.datacenters
+    assert settings_merge.resolve(known, known, None).datacenters == known.datacenters
 
 
 def test_repeated_upgrade_only_verifies(mesh: FakeFederation) -> None:
@@ -188,7 +188,7 @@ def test_force_verifies_after_last_datacenter(mesh: FakeFederation, monkeypatch:
     with pytest.raises(MeshkitError, match="stopped at aks: eks to aks: "):
         upgrade(mesh, UpgradeTarget("1.22.7"))
     opened = context(mesh)
-    datacenter_upgrades.upgrade_all(opened, plan.create_plan(opened, UpgradeTarget("1.22.7")), force=True)
+    datacenter_upgrades.upgrade_all(opened, upgrade_plan.create_plan(opened, UpgradeTarget("1.22.7")), force=True)
     assert versions(mesh) == {"aks": "1.22.7", "eks": "1.22.7"}
 
 
@@ -196,7 +196,7 @@ def test_hint_repeats_force(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(mesh.clusters["eks"], "answer", lambda *_: (503, ""))
     opened = context(mesh)
     with pytest.raises(MeshkitError) as raised:
-        datacenter_upgrades.upgrade_all(opened, plan.create_plan(opened, NEW), force=True)
+        datacenter_upgrades.upgrade_all(opened, upgrade_plan.create_plan(opened, NEW), force=True)
     assert "continue: meshkit upgrade --consul-version 1.22.8 --force. " in raised.value.hint
 
 
@@ -241,7 +241,7 @@ def test_upgrade_continues_after_interruption_at_any_write(made: Callable[[], Fa
 )
 def test_unsupported_version_is_refused(mesh: FakeFederation, target: UpgradeTarget, says: str) -> None:
     with pytest.raises(CombinedError, match="no changes were made") as raised:
-        plan.create_plan(context(mesh), target)
+        upgrade_plan.create_plan(context(mesh), target)
     assert [says in error.message for error in raised.value.errors] == [True, True]
     assert "developer.hashicorp.com" in raised.value.hint
 
@@ -252,7 +252,7 @@ def test_installed_version_decides_about_upgrade(mesh: FakeFederation) -> None:
     assert servers
     servers["spec"]["template"]["spec"]["containers"][0]["image"] = "hashicorp/consul:1.19.2"
     mesh.clusters["eks"].put(servers)
-    moves = plan.create_plan(context(mesh), UpgradeTarget("2.1.1"))
+    moves = upgrade_plan.create_plan(context(mesh), UpgradeTarget("2.1.1"))
     assert [[stop.consul for stop in move.stops] for move in moves] == [["2.0.4"], ["1.21.5", "2.0.4"]]
 
 
@@ -273,7 +273,7 @@ def test_servers_finish_their_rollout_before_the_next_series(mesh: FakeFederatio
 def test_missing_servers_are_reported(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].remove(Ref("StatefulSet", "consul-server", "consul"))
     with pytest.raises(MeshkitError, match="eks: the cluster has no Consul servers"):
-        plan.create_plan(context(mesh), NEW)
+        upgrade_plan.create_plan(context(mesh), NEW)
 
 
 def test_upgrade_requires_state_directory(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: Any) -> None:
@@ -282,7 +282,7 @@ def test_upgrade_requires_state_directory(mesh: FakeFederation, monkeypatch: pyt
     elsewhere = mesh.context()
     assert elsewhere.federation == opened.federation
     with pytest.raises(MeshkitError, match="state directory is missing"):
-        plan.create_plan(elsewhere, NEW)
+        upgrade_plan.create_plan(elsewhere, NEW)
 
 
 def test_unhealthy_federation_is_not_upgraded(mesh: FakeFederation) -> None:
@@ -298,7 +298,7 @@ def test_new_cluster_gets_new_version(mesh: FakeFederation) -> None:
     mesh.add_cluster("gke")
     known = context(mesh).federation
     named = FakeFederation(("aks", "eks", "gke")).federation
-    mesh.federation = merge.resolve(named, known, {})
+    mesh.federation = settings_merge.resolve(named, known, {})
     runner.run(mesh.context())
     assert versions(mesh) == {"aks": "1.22.8", "eks": "1.22.8", "gke": "1.22.8"}
 
@@ -306,9 +306,9 @@ def test_new_cluster_gets_new_version(mesh: FakeFederation) -> None:
 def test_plan_works_without_unreachable_cluster(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].faults.unreachable = True
     with pytest.raises(UnreachableError) as raised:
-        plan.create_plan(context(mesh), NEW)
+        upgrade_plan.create_plan(context(mesh), NEW)
     assert "meshkit leave eks --skip-unreachable" in raised.value.hint
-    aks, eks = plan.create_plan(context(mesh), NEW, partial=True)
+    aks, eks = upgrade_plan.create_plan(context(mesh), NEW, partial=True)
     assert (aks.before.consul, aks.before.error) == ("1.22.7", "")
     assert (eks.before.consul, eks.before.error) == ("", "can't connect to the API server")
 
@@ -316,13 +316,13 @@ def test_plan_works_without_unreachable_cluster(mesh: FakeFederation) -> None:
 def test_error_does_not_suggest_removing_unreachable_primary(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.unreachable = True
     with pytest.raises(UnreachableError) as raised:
-        plan.create_plan(context(mesh), NEW)
+        upgrade_plan.create_plan(context(mesh), NEW)
     assert "meshkit leave" not in raised.value.hint
 
 
 def test_progress_of_updated_datacenter_ends(mesh: FakeFederation) -> None:
     events: list[object] = []
     context = replace(mesh.context(), observe=events.append)
-    addresses = releases.get_gateway_addresses(context) or {}
-    datacenters.update_consul(context, "datacenters", context.federation.primary, addresses)
+    addresses = mesh_releases.get_gateway_addresses(context) or {}
+    datacenter_step.update_consul(context, "datacenters", context.federation.primary, addresses)
     assert events[-1] == Progress("datacenters", "", "aks")

@@ -13,8 +13,8 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.mesh.federation import drift, runner
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import merge
-from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan
+from meshkit.mesh.federation.desired import settings_merge
+from meshkit.mesh.federation.upgrade import datacenter_upgrades, upgrade_plan
 
 NEW = UpgradeTarget("2.0.3", "2.0.3")
 
@@ -52,7 +52,7 @@ def test_secondary_is_upgraded_after_primary_is_verified(mesh: FakeFederation, m
         datacenter_upgrades.verify, "verify_pairs", lambda *given: (seen.append(charts(mesh)), prove(*given))
     )
     opened = context(mesh)
-    moves = plan.create_plan(opened, NEW)
+    moves = upgrade_plan.create_plan(opened, NEW)
     assert [(m.before.chart, m.target.chart) for m in moves] == [("1.9.11", "2.0.3")] * 2
     datacenter_upgrades.upgrade_all(opened, moves)
     assert seen == [{"aks": "2.0.3", "eks": "1.9.11"}, {"aks": "2.0.3", "eks": "2.0.3"}]
@@ -65,17 +65,17 @@ def test_secondary_is_upgraded_after_primary_is_verified(mesh: FakeFederation, m
 
 def test_federate_keeps_versions_of_unfinished_upgrade(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     opened = context(mesh)
-    moves = plan.create_plan(opened, NEW)
+    moves = upgrade_plan.create_plan(opened, NEW)
     with monkeypatch.context() as broken:
         broken.setattr(mesh.clusters["eks"], "answer", lambda *_: (503, ""))
         with pytest.raises(MeshkitError, match="stopped at aks: eks to aks: "):
             datacenter_upgrades.upgrade_all(opened, moves)
     known = context(mesh).federation
-    mesh.federation = merge.resolve(replace(known, chart="", chart_version=""), known, {})
+    mesh.federation = settings_merge.resolve(replace(known, chart="", chart_version=""), known, {})
     runner.run(mesh.context())
     assert charts(mesh) == {"aks": "2.0.3", "eks": "1.9.11"}
     again = context(mesh)
-    datacenter_upgrades.upgrade_all(again, plan.create_plan(again, NEW))
+    datacenter_upgrades.upgrade_all(again, upgrade_plan.create_plan(again, NEW))
     assert charts(mesh) == {"aks": "2.0.3", "eks": "2.0.3"}
 
 
@@ -83,7 +83,7 @@ def test_unavailable_chart_changes_nothing(mesh: FakeFederation) -> None:
     for helm in mesh.wan.helms.values():
         del helm.repository["2.0.3"]
     with pytest.raises(CombinedError, match="no changes were made") as raised:
-        plan.create_plan(context(mesh), NEW)
+        upgrade_plan.create_plan(context(mesh), NEW)
     assert "has no chart consul 2.0.3" in raised.value.errors[0].message
     assert charts(mesh) == {"aks": "1.9.11", "eks": "1.9.11"}
 
@@ -91,5 +91,5 @@ def test_unavailable_chart_changes_nothing(mesh: FakeFederation) -> None:
 def test_invalid_values_change_nothing(mesh: FakeFederation) -> None:
     mesh.wan.helms["eks"].refuses = "connectInject.enabled must be true"
     with pytest.raises(CombinedError, match="no changes were made") as raised:
-        plan.create_plan(context(mesh), NEW)
+        upgrade_plan.create_plan(context(mesh), NEW)
     assert "eks: the chart rejects its values: connectInject.enabled must be true" in raised.value.errors[0].message

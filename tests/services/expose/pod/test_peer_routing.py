@@ -6,7 +6,7 @@ import pytest
 
 from meshkit.base.model.exposure import ProxySettings
 from meshkit.base.pod.log import RequestError
-from meshkit.mesh.federation.install.load_balancer import DRAIN_S, EXPOSED_DRAIN_S
+from meshkit.mesh.federation.install.gateway_handover import DRAIN_S, EXPOSED_DRAIN_S
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S
 from meshkit.services.expose.pod.envoy_routes import create_destination_routes

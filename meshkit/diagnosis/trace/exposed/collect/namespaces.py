@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.exposed.evidence import Proxies
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.observe import CONSUL_READS
+from meshkit.mesh.federation.mesh_observation import CONSUL_READS
 from meshkit.services.exports.pod.watched_objects import get_full_name
 from meshkit.services.expose import headless_members, isolation_outcomes, proxy_config, proxy_status
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SELECTOR

@@ -19,7 +19,7 @@ from meshkit.diagnosis.trace.plain.policies import Flow, Party
 from meshkit.mesh.checks import server_checks
 from meshkit.mesh.checks.health_check import fill_placeholders
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
-from meshkit.mesh.federation import server_volumes
+from meshkit.mesh.federation import slow_observations
 from meshkit.services.expose.pod.proxy_names import MESH_PORT, POD_LABELS, REFUSAL, UNREACHABLE
 
 
@@ -71,7 +71,7 @@ def explain_consul(subject: Subject) -> Conclusion | None:
     """Return why the proxies can't reach the Consul servers."""
     kube = subject.kube
     namespace = subject.context.get_cluster(subject.side.place.datacenter).namespace
-    for volume in server_volumes.find_full(kube, namespace):
+    for volume in slow_observations.find_full_volumes(kube, namespace):
         if volume.is_certain:
             problem = server_checks.describe_volume(subject.side.place.datacenter, volume)
             return Conclusion(problem.text, fill_placeholders(problem.fix, kube.context, namespace))

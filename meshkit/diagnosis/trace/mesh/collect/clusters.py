@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd
 from meshkit.mesh.consul import consul_names
 from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
-from meshkit.mesh.federation import advertised_address, node_loss
+from meshkit.mesh.federation import mesh_components, node_loss
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.pki import certs
 
@@ -44,7 +44,7 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
     reachable = [parse_pod(pod) for pod in pods if not get_lost_node(pod)]
     ready = deployment.get("status", {}).get("readyReplicas", 0) if deployment else 0
     services = {GATEWAY_SERVICE: public, GATEWAY: internal}
-    address = advertised_address.read(kube, dc, public)
+    address = mesh_components.read_gateway_address(kube, dc, public)
     return PathEnd(
         dc.name,
         dc.context,

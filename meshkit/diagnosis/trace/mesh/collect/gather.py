@@ -33,9 +33,9 @@ from meshkit.diagnosis.trace.mesh.evidence import (
     TaggedRequest,
 )
 from meshkit.mesh.consul.envoy_admin import Proxy
-from meshkit.mesh.federation import server_volumes
+from meshkit.mesh.federation import slow_observations
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.dns import configuration
+from meshkit.mesh.federation.dns import dns_configuration
 
 # The latest end of each step, in seconds after the start. The times allow for busy machines and hung servers. Calls
 # have shorter timeouts, and unreachable clusters are skipped in later steps. So a trace of a broken path takes less
@@ -181,8 +181,8 @@ class Trace:
             calls[end, TOKENS] = partial(clusters.find_unknown_tokens, context, dc)
             calls[end, SERVER_CA] = partial(clusters.get_ca_fingerprint, context, dc)
             calls[end, GOSSIP_KEY] = partial(clusters.get_gossip_digest, context, dc)
-            calls[end, VOLUMES] = partial(server_volumes.find_full, context.kube[dc.name], dc.namespace)
-            calls[end, DNS_CONFIG] = partial(configuration.has_zone, context.kube[dc.name])
+            calls[end, VOLUMES] = partial(slow_observations.find_full_volumes, context.kube[dc.name], dc.namespace)
+            calls[end, DNS_CONFIG] = partial(dns_configuration.has_zone, context.kube[dc.name])
         groups = {READ_END_S: calls, READ_END_S + GRACE_S: views}
         outcomes, _ = call_all({end_s: partial(self._call_until, end_s, group) for end_s, group in groups.items()})
         results = {key: result for found, _ in outcomes.values() for key, result in found.items()}

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Need, Right, TokenCheck
 from meshkit.mesh.consul import acl, consul_names, envoy_admin
-from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 
 ANONYMOUS = "anonymous"

@@ -10,7 +10,7 @@ from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.mesh.consul.consul_names import DNS_PORT, DNS_SERVICE
-from meshkit.mesh.federation.dns import configuration
+from meshkit.mesh.federation.dns import dns_configuration
 
 RESTORE = "restore the forwarding: meshkit dns enable"
 
@@ -34,7 +34,7 @@ def explain_forwarding(subject: Subject) -> Conclusion | None:
 
 def _explain_zone(subject: Subject) -> Conclusion:
     side = subject.side
-    found = configuration.read(subject.kube, subject.context.get_cluster(side.datacenter))
+    found = dns_configuration.read(subject.kube, subject.context.get_cluster(side.datacenter))
     if found.user_object:
         command = f"{kubectl(side.context, network.SYSTEM)} edit {found.user_object}"
         fix = f"forward the zone consul to port {DNS_PORT} of the Consul servers: {command}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.mesh.consul import acl, consul_names, server_rules
-from meshkit.mesh.federation.charts.interface import ConsulChart, Gateways, Pods
+from meshkit.mesh.federation.charts.chart_interface import ConsulChart, Gateways, Pods
 from meshkit.mesh.federation.charts.light import (
     absent_parts,
     defaults,
@@ -14,7 +14,7 @@ from meshkit.mesh.federation.charts.light import (
     upgrade_rules,
     values,
 )
-from meshkit.mesh.federation.components import GATEWAYS, PROBES, SERVERS
+from meshkit.mesh.federation.mesh_components import GATEWAYS, PROBES, SERVERS
 
 LIGHT = ConsulChart(
     pods=Pods(

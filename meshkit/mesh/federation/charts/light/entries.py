@@ -6,8 +6,8 @@ import shlex
 
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.entry_store import ConfigEntryStore
 
 
 def create_store(context: Context) -> ConfigEntryStore:

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from meshkit.base.model.federation import Datacenter
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.federation.components import Workload
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.mesh_components import Workload
 
 
 def start(context: Context, task: str, datacenter: Datacenter, wanted: ReleaseSpec) -> None:

@@ -10,8 +10,8 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Permission
+from meshkit.mesh.federation.charts.chart_interface import StaleFindings
 from meshkit.mesh.federation.charts.official import network_cleanup
-from meshkit.mesh.federation.charts.parts import StaleFindings
 from meshkit.mesh.federation.context import Context
 
 

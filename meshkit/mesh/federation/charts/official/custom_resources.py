@@ -13,7 +13,7 @@ from meshkit.base.errors import NotFoundError
 from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
-from meshkit.mesh.federation.charts.official.resources import GROUP
+from meshkit.mesh.federation.charts.official.entry_resources import GROUP
 
 CRD_KIND = "CustomResourceDefinition"
 GATEWAY_GROUP = "gateway.networking.k8s.io"

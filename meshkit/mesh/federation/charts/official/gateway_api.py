@@ -1,5 +1,9 @@
 """Make the official chart use the Gateway API's CRDs that a cluster already has, or report why it can't.
 
+The injector always runs a controller for the Gateway API, and exits if the cluster doesn't serve a kind that it
+watches. Which CRDs the chart installs, and which ones the injector watches, depends on the chart's version and
+values. The sources are the charts' ``crd-*-external.yaml`` and consul-k8s's ``gateway_controller.go``.
+
 meshkit never takes over or deletes the CRDs of others. It also never removes a CRD from its own release, because Helm
 would delete the CRD with all its resources.
 """
@@ -18,11 +22,89 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul import versions
+from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
-from meshkit.mesh.federation.charts.official import gateway_crds
 from meshkit.mesh.federation.charts.official.custom_resources import CRD_KIND, get_helm_release
-from meshkit.mesh.federation.charts.official.gateway_crds import GATEWAYS, GROUP, TCP_ROUTES, ChartCrds
 from meshkit.mesh.federation.context import Context
+
+GROUP = "gateway.networking.k8s.io"
+GATEWAYS = "gateways"
+TCP_ROUTES = "tcproutes"
+TCP_VERSION = "v1alpha2"
+_STANDARD = ("gatewayclasses", GATEWAYS, "httproutes", "referencegrants")
+KINDS = (*_STANDARD, TCP_ROUTES, "grpcroutes", "tlsroutes", "udproutes")
+"""The plural names of all kinds that a version of the chart can install."""
+
+_EXTERNAL = "connectInject.apiGateway.manageExternalCRDs"
+_NON_STANDARD = "connectInject.apiGateway.manageNonStandardCRDs"
+_INSTALL = "global.installK8sNetworkingCRDs"
+_TCP = "global.crds.enableTcpRoute"
+
+
+@dataclass(frozen=True)
+class ChartCrds:
+    """The kinds whose CRDs the chart installs, and the API version of each kind that the injector watches."""
+
+    installed: Collection[str]
+    watched: Mapping[str, str]
+
+
+def _needs_tcp_routes(version: str) -> bool:
+    """Return whether a chart version has no value that stops the injector from watching TCPRoutes."""
+    return version.startswith("1.")
+
+
+def get_crds(version: str, values: Mapping[str, Any]) -> ChartCrds:
+    """Return what a chart version installs and watches with these values."""
+
+    def is_on(path: str, *, default: bool = False) -> bool:
+        found = get_value(values, path)
+        return default if found is None else bool(found)
+
+    external = is_on(_EXTERNAL, default=True)
+    non_standard = is_on(_NON_STANDARD)
+    if _needs_tcp_routes(version):
+        watched = dict.fromkeys(_STANDARD, "v1beta1") | {TCP_ROUTES: TCP_VERSION}
+        if external:
+            return ChartCrds(KINDS, watched)
+        return ChartCrds((TCP_ROUTES,) if non_standard else (), watched)
+    installs = (external or non_standard) and is_on(_INSTALL, default=True)
+    has_tcp = is_on(_TCP, default=True)
+    if is_on("global.openshift.enabled"):
+        is_old = not is_on("global.openshift.isOcpGreaterthan4_18")
+        installs = installs and is_old
+        has_tcp = is_old and is_on("global.openshift.crds.enableTcpRoute")
+    watched = dict.fromkeys(_STANDARD, "v1") | {"referencegrants": "v1beta1"}
+    watched |= {TCP_ROUTES: TCP_VERSION} if has_tcp else {}
+    return ChartCrds(tuple(watched) if installs else (), watched)
+
+
+def _create_exclusion(version: str, foreign: Mapping[str, Collection[str]]) -> Values:
+    """Return the values with which the chart uses the CRDs of others. ``foreign`` has their API versions by kind."""
+    if _needs_tcp_routes(version):
+        return _nest({_EXTERNAL: False, _NON_STANDARD: TCP_ROUTES not in foreign})
+    return _nest({_INSTALL: False, _TCP: TCP_VERSION in foreign.get(TCP_ROUTES, ())})
+
+
+def keep_choice(values: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the values with the earlier settings for these CRDs, unless ``values`` has its own."""
+    paths = (_EXTERNAL, _NON_STANDARD, _INSTALL, _TCP)
+    kept = {path: found for path in paths if (found := get_value(before, path)) is not None}
+    is_set = any(get_value(values, path) is not None for path in paths)
+    return values if is_set or not kept else merge_values(_nest(kept), values)
+
+
+def _nest(flat: Mapping[str, Any]) -> Values:
+    """Return nested values for dotted paths."""
+    values: Values = {}
+    for path, value in flat.items():
+        *parents, key = path.split(".")
+        inner = values
+        for parent in parents:
+            inner = inner.setdefault(parent, {})
+        inner[key] = value
+    return values
+
 
 _CHART_LABELS = {"app": "consul", "release": CONSUL_RELEASE}
 _DENIED = ("denied request", "denied the request")
@@ -45,7 +127,7 @@ def exclude_existing_crds(context: Context) -> Federation:
         version = context.federation.with_chart_of(dc).chart_version
         if found is None or not found.foreign or not _find_problem(dc, version, found):
             return dc
-        exclusion = gateway_crds.create_exclusion(version, found.foreign)
+        exclusion = _create_exclusion(version, found.foreign)
         chosen = replace(dc, values=merge_values(exclusion, dc.values))
         if chosen == dc or _find_dropped(dc, version, found, chosen.values):
             return dc
@@ -78,7 +160,7 @@ def require_admission(kube: Kube, federation: Federation, datacenter: Datacenter
         except MeshkitError as error:
             if not any(words in error.text for words in _DENIED):
                 continue  # preflight reports missing permissions itself
-            is_tcp = name.startswith(f"{TCP_ROUTES}.") and gateway_crds.needs_tcp_routes(federation.chart_version)
+            is_tcp = name.startswith(f"{TCP_ROUTES}.") and _needs_tcp_routes(federation.chart_version)
             raise MeshkitError(
                 f"the cluster refuses the CRD {name} of the official chart {federation.chart_version}",
                 hint=_create_hint(is_about_tcp=is_tcp),
@@ -95,7 +177,7 @@ def _read(context: Context, dc: Datacenter) -> _Existing | None:
         kube = context.kube[dc.name]
         if GROUP not in kube.api_groups():
             return _Existing()
-        for kind in dict.fromkeys((GATEWAYS, *gateway_crds.KINDS)):
+        for kind in dict.fromkeys((GATEWAYS, *KINDS)):
             crd = kube.get(Ref(CRD_KIND, f"{kind}.{GROUP}"))
             if crd and _is_own(context.federation, dc, crd):
                 if kind == GATEWAYS:
@@ -118,7 +200,7 @@ def _is_own(federation: Federation, dc: Datacenter, crd: Manifest) -> bool:
 
 def _get_crds(dc: Datacenter, version: str, values: Mapping[str, Any]) -> ChartCrds:
     platform = get_platform(dc.platform)
-    return gateway_crds.get_crds(version, merge_values(platform.values if platform else {}, values))
+    return get_crds(version, merge_values(platform.values if platform else {}, values))
 
 
 def _find_dropped(dc: Datacenter, version: str, found: _Existing, values: Mapping[str, Any]) -> list[str]:
@@ -128,7 +210,7 @@ def _find_dropped(dc: Datacenter, version: str, found: _Existing, values: Mappin
 
 def _find_problem(dc: Datacenter, version: str, found: _Existing) -> MeshkitError | None:
     chart = _get_crds(dc, version, dc.values)
-    exclusion = gateway_crds.create_exclusion(version, found.foreign)
+    exclusion = _create_exclusion(version, found.foreign)
     better = merge_values(dc.values, exclusion)
     setting = f"add this to datacenters.{dc.name}.values in mesh.yaml: {json.dumps(exclusion)}"
     if dropped := _find_dropped(dc, version, found, better):

@@ -23,7 +23,7 @@ from meshkit.mesh.consul.consul_names import (
     SERVER_SELECTOR,
     auth_method,
 )
-from meshkit.mesh.federation import gateway_pods
+from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.context import Context
 
 CONTROLLER_LABEL = "consul.hashicorp.com/connect-inject-managed-by"
@@ -38,7 +38,7 @@ def wait_for_sidecars(context: Context, task: str, datacenter: Datacenter) -> No
 
     def pending() -> str:
         now = context.kube[datacenter.name].clock()
-        starts = filter(None, map(get_latest_start, gateway_pods.list_pods(context, datacenter, SERVER_SELECTOR)))
+        starts = filter(None, map(get_latest_start, mesh_components.list_pods(context, datacenter, SERVER_SELECTOR)))
         is_recent = any((now - start).total_seconds() < RECONNECT_S for start in starts)
         return "sidecars may not be connected to the restarted servers yet" if is_recent else ""
 
@@ -51,15 +51,15 @@ def register_starting(context: Context, datacenter: Datacenter, starting: Sequen
     model = entries.get(old["metadata"]["name"])
     for pod in starting:
         if model and pod["metadata"]["name"] not in entries:
-            gateway_pods.set_label(context, pod, datacenter, CONTROLLER_LABEL, None)
+            mesh_components.set_label(context, pod, datacenter, CONTROLLER_LABEL, None)
             if pod["status"].get("podIP"):
                 context.consul(datacenter.name).register(_create_entry(pod, model))
 
 
 def hand_over(context: Context, datacenter: Datacenter) -> None:
     """Give the ready new pods the controller's label again. It registers their own addresses when an old pod leaves."""
-    for pod in filter(is_ready, gateway_pods.list_new_pods(context, datacenter)):
-        gateway_pods.set_label(context, pod, datacenter, CONTROLLER_LABEL, ENDPOINTS_CONTROLLER)
+    for pod in filter(is_ready, mesh_components.list_new_gateways(context, datacenter)):
+        mesh_components.set_label(context, pod, datacenter, CONTROLLER_LABEL, ENDPOINTS_CONTROLLER)
 
 
 def deregister(context: Context, task: str, datacenter: Datacenter, old: Manifest) -> None:
@@ -72,7 +72,7 @@ def list_abandoned(context: Context, datacenter: Datacenter) -> list[Manifest]:
     deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
     if deployment is None or CONTROLLER_LABEL not in deployment["spec"]["template"]["metadata"]["labels"]:
         return []
-    pods = gateway_pods.list_pods(context, datacenter, GATEWAY_SELECTOR)
+    pods = mesh_components.list_pods(context, datacenter, GATEWAY_SELECTOR)
     return [pod for pod in pods if CONTROLLER_LABEL not in pod["metadata"]["labels"]]
 
 
@@ -86,7 +86,7 @@ def delete_unused_tokens(context: Context, datacenter: Datacenter) -> None:
         consul = context.consul(datacenter.name)
         tokens = [token for token in consul.tokens() if token.get("AuthMethod") == method]
         # List the pods after the tokens, because new pods can log in.
-        pods = gateway_pods.list_pods(context, datacenter, CONSUL_OBJECTS)
+        pods = mesh_components.list_pods(context, datacenter, CONSUL_OBJECTS)
         existing = {f"{datacenter.namespace}/{pod['metadata']['name']}" for pod in pods}
         for token in tokens:
             login = acl.parse_login(token)

@@ -10,7 +10,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import NETWORK_TEST, PROBE
-from meshkit.mesh.federation import components
+from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.context import Context
 
 # The Jobs that replace the injector and the primary's servers in the test.
@@ -23,7 +23,7 @@ WEBHOOK = Ref(WEBHOOK_KIND, NETWORK_TEST)
 
 def find_new(context: Context) -> list[Datacenter]:
     """Return the datacenters without a mesh probe. meshkit installs the probe only after Consul's injector works."""
-    found = context.each(lambda dc: components.has_object(context, dc, "Deployment", PROBE))
+    found = context.each(lambda dc: mesh_components.has_object(context, dc, "Deployment", PROBE))
     return [dc for dc in context.federation.datacenters if not found[dc.name]]
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.mesh.consul.acl import SERVER_DESCRIPTION
-from meshkit.mesh.federation import server_reload
+from meshkit.mesh.federation import secret_reload
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.shared_state import read_secrets
 
@@ -15,7 +15,7 @@ def replace(context: Context, task: str) -> None:
     secret = read_secrets(context).tokens["replication"].reveal()
 
     def pending() -> str:
-        pods = server_reload.list_running_servers(context, primary)
+        pods = secret_reload.list_running_servers(context, primary)
         for pod in pods:
             context.server(primary.name, pod).use_agent_token(secret)
         return "" if len(pods) >= (primary.servers or 1) else "a Consul server is still starting"

@@ -21,10 +21,10 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.consul_names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
-from meshkit.mesh.federation.charts.official import custom_resources, removal
+from meshkit.mesh.federation.charts.official import custom_resources, official_removal
 from meshkit.mesh.federation.charts.official.custom_resources import Crd
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 
 TASK = "preflight"
 SHOWN = 3
@@ -112,7 +112,9 @@ def read(kube: Kube, datacenter: Datacenter, installed: Callable[[], bool]) -> S
             resources=sum(
                 not custom.is_deleting for custom in custom_resources.find_dependent_resources(kube, known, {release})
             ),
-            hook_objects=sum(len(kube.list(kind, namespace, selector=CONSUL_OBJECTS)) for kind in removal.HOOK_KINDS),
+            hook_objects=sum(
+                len(kube.list(kind, namespace, selector=CONSUL_OBJECTS)) for kind in official_removal.HOOK_KINDS
+            ),
         )
     except ForbiddenError:
         return None
@@ -120,7 +122,10 @@ def read(kube: Kube, datacenter: Datacenter, installed: Callable[[], bool]) -> S
 
 def list_data(kube: Kube, namespace: str) -> Iterator[str]:
     """Yield volume claims of Consul servers and Secrets from the chart's Jobs, as kind/name."""
-    for kind, selector in (("PersistentVolumeClaim", SERVER_SELECTOR), ("Secret", removal.CONTROL_PLANE_SELECTOR)):
+    for kind, selector in (
+        ("PersistentVolumeClaim", SERVER_SELECTOR),
+        ("Secret", official_removal.CONTROL_PLANE_SELECTOR),
+    ):
         for item in kube.list(kind, namespace, selector=selector):
             yield f"{kind.lower()}/{item['metadata']['name']}"
 
@@ -132,7 +137,7 @@ def find_problems(found: StaleResources) -> Iterator[MeshkitError]:
     if found.data and not found.installed and not found.federated:
         command = kubectl(found.datacenter.context, found.datacenter.namespace)
         yield MeshkitError(
-            f"found data from an earlier Consul installation: {removal.format_names(found.data, SHOWN)}",
+            f"found data from an earlier Consul installation: {official_removal.format_names(found.data, SHOWN)}",
             hint=f"delete the data if nobody needs it: {command} delete {' '.join(found.data)}",
             scope=found.datacenter.name,
         )
@@ -169,12 +174,12 @@ def delete(context: Context, found: StaleResources) -> None:
     for hook in found.dangling_webhooks:
         kube.delete(hook.ref)
     if found.stuck_definitions:
-        removal.remove_finalizers(context, dc, only_deleting=True)
+        official_removal.remove_finalizers(context, dc, only_deleting=True)
         names = found.stuck_definitions
-        context.wait(TASK, dc.name, lambda: _list_existing(kube, names), timeout_s=removal.FORCE_TIMEOUT_S)
+        context.wait(TASK, dc.name, lambda: _list_existing(kube, names), timeout_s=official_removal.FORCE_TIMEOUT_S)
     if not found.installed:
         kube.delete(Ref("Lease", CONTROLLER_LOCK, dc.namespace))
-        for kind in removal.HOOK_KINDS:
+        for kind in official_removal.HOOK_KINDS:
             for item in kube.list(kind, dc.namespace, selector=CONSUL_OBJECTS):
                 kube.delete(Ref(kind, item["metadata"]["name"], dc.namespace))
 
@@ -196,7 +201,7 @@ def _check_definitions(found: StaleResources) -> Iterator[MeshkitError]:
             )
         else:
             yield MeshkitError(
-                f"Consul CRDs already exist and don't belong to a Helm release: {removal.format_names(names, SHOWN)}",
+                f"Consul CRDs already exist and don't belong to a Helm release: {official_removal.format_names(names, SHOWN)}",
                 hint="delete the CRDs if nobody needs their resources: "
                 f"{kubectl(found.datacenter.context)} delete crd {' '.join(names)}",
                 scope=found.datacenter.name,
@@ -217,7 +222,7 @@ def _check_webhooks(found: StaleResources) -> Iterator[MeshkitError]:
 
 
 def _read_webhooks(kube: Kube) -> Iterator[Webhook]:
-    for kind in removal.WEBHOOKS:
+    for kind in official_removal.WEBHOOKS:
         found = kube.get(Ref(kind, INJECTOR))
         if found:
             service = _get_service(found)
@@ -238,4 +243,4 @@ def _get_service(webhooks: Manifest) -> Ref | None:
 
 def _list_existing(kube: Kube, names: tuple[str, ...]) -> str:
     left = [name for name in names if kube.get(Ref(custom_resources.CRD_KIND, name))]
-    return f"CRDs not deleted yet: {removal.format_names(left, SHOWN)}" if left else ""
+    return f"CRDs not deleted yet: {official_removal.format_names(left, SHOWN)}" if left else ""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.mesh.federation.charts.official import chart_versions, keys
+from meshkit.mesh.federation.charts.official import chart_versions, value_checks
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_format_versions_groups_by_minor() -> None:
 
 def test_chart_without_list_of_keys_allows_all_keys() -> None:
     values = {"global": {"globalRegistry": {"enabled": True}}}
-    assert [len(list(keys.find_unknown_keys(values, version))) for version in ("2.0.3", "2.1.0")] == [1, 0]
+    assert [len(list(value_checks.find_unknown_keys(values, version))) for version in ("2.0.3", "2.1.0")] == [1, 0]
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,9 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import merge_values
 from meshkit.mesh.federation.charts.official import gateway_api
-from meshkit.mesh.federation.charts.official.gateway_crds import GROUP, KINDS
-from meshkit.mesh.federation.desired import defaults, differences, merge
-from meshkit.mesh.federation.preflight import chart_values
+from meshkit.mesh.federation.charts.official.gateway_api import GROUP, KINDS
+from meshkit.mesh.federation.desired import default_settings, federation_lookup, settings_merge
+from meshkit.mesh.federation.preflight import chart_checks
 
 OLD, NEW = "1.9.11", "2.0.3"
 STANDARD = dict.fromkeys(("gatewayclasses", "gateways", "httproutes", "referencegrants"), ("v1", "v1beta1"))
@@ -52,12 +52,12 @@ def prepare(world: FakeFederation, version: str, crds: dict[str, tuple[str, ...]
 
 def resolve(world: FakeFederation) -> Any:
     """Choose the defaults, and return the primary's values."""
-    world.federation = defaults.resolve_defaults(world.context()).federation
+    world.federation = default_settings.resolve_defaults(world.context()).federation
     return world.federation.primary.values
 
 
 def find_problems(world: FakeFederation) -> list[MeshkitError]:
-    return list(chart_values.find_problems(world.context(), render=False))
+    return list(chart_checks.find_problems(world.context(), render=False))
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,14 @@ def test_file_without_values_keeps_choice(world: FakeFederation) -> None:
     prepare(world, OLD, STANDARD)
     from_file = world.federation
     resolve(world)
-    assert list(differences.describe(world.federation, merge.resolve(from_file, world.federation, None))) == []
+    assert (
+        list(
+            federation_lookup.describe_differences(
+                world.federation, settings_merge.resolve(from_file, world.federation, None)
+            )
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize("answer", ["ValidatingAdmissionPolicy 'standard-channel' denied request", "timeout"])

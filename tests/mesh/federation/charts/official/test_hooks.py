@@ -12,10 +12,10 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.charts.official import hooks
+from meshkit.mesh.federation.charts.official import official_installation
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import releases
-from meshkit.mesh.federation.steps import datacenters, gateways, trust
+from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.steps import datacenter_step, gateway_step, trust_step
 
 LEASE = Ref("Lease", "consul-controller-lock", "consul")
 LABELS = {"app": "consul", "release": "consul"}
@@ -26,8 +26,8 @@ def world() -> FakeFederation:
     """Return two clusters in which everything except Consul is installed."""
     made = FakeFederation()
     made.federation = officially(made.federation)
-    trust.act(made.context())
-    gateways.act(made.context())
+    trust_step.act(made.context())
+    gateway_step.act(made.context())
     return made
 
 
@@ -67,7 +67,9 @@ def end_hooks_on_sleep(world: FakeFederation, context: Context, release: threadi
 
 
 def wait_for_hooks(context: Context, name: str = "eks") -> None:
-    hooks.wait_for_hooks(context, "proxies", next(dc for dc in context.federation.datacenters if dc.name == name))
+    official_installation.wait_for_hooks(
+        context, "proxies", next(dc for dc in context.federation.datacenters if dc.name == name)
+    )
 
 
 def test_step_ends_while_hooks_are_running(world: FakeFederation) -> None:
@@ -79,14 +81,14 @@ def test_step_ends_while_hooks_are_running(world: FakeFederation) -> None:
     for helm in world.wan.helms.values():
         helm.hooks = hook
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     assert [context.installs.is_running(name) for name in ("aks", "eks")] == [True, True]
     found = world.wan.helms["eks"].release("consul", "consul")
     assert found is not None
     assert found.status == "pending-install"
     end_hooks_on_sleep(world, context, release)
-    context.each(lambda dc: hooks.wait_for_hooks(context, "proxies", dc))
-    assert datacenters.plan(world.context()) == ()
+    context.each(lambda dc: official_installation.wait_for_hooks(context, "proxies", dc))
+    assert datacenter_step.plan(world.context()) == ()
 
 
 def test_error_contains_log_of_deleted_hook(world: FakeFederation) -> None:
@@ -103,7 +105,7 @@ def test_error_contains_log_of_deleted_hook(world: FakeFederation) -> None:
 
     world.wan.helms["eks"].hooks = hook
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     assert begun.wait(10)
     end_hooks_on_sleep(world, context, release)
     with pytest.raises(MeshkitError, match="BackoffLimitExceeded") as raised:
@@ -115,7 +117,7 @@ def test_error_contains_log_of_deleted_hook(world: FakeFederation) -> None:
 def test_failed_job_ends_wait(world: FakeFederation) -> None:
     world.wan.helms["eks"].hooks = wait_until_stopped
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     failed = {"type": "Failed", "status": "True"}
     add_job(world.clusters["eks"], "consul-server-acl-init", failed=7, conditions=[failed])
     with pytest.raises(MeshkitError, match="eks: Job consul-server-acl-init failed") as raised:
@@ -129,12 +131,12 @@ def test_failed_install_does_not_stop_others(world: FakeFederation) -> None:
     world.wan.helms["eks"].hooks = wait_until_stopped
     world.wan.helms["aks"].fails_with = "boom"
     context = world.context()
-    addresses = releases.get_gateway_addresses(context)
+    addresses = mesh_releases.get_gateway_addresses(context)
     assert addresses
     aks, eks = context.federation.datacenters
-    releases.start_install(context, "upgrade", eks, releases.create_consul_spec(context, eks, addresses))
+    mesh_releases.start_install(context, "upgrade", eks, mesh_releases.create_consul_spec(context, eks, addresses))
     with pytest.raises(MeshkitError, match="aks: helm: boom"):
-        releases.install(context, "upgrade", aks, releases.create_consul_spec(context, aks, addresses))
+        mesh_releases.install(context, "upgrade", aks, mesh_releases.create_consul_spec(context, aks, addresses))
     assert context.installs.is_running("eks")
     context.installs.stop()
     assert not context.installs.is_running("eks")
@@ -143,7 +145,7 @@ def test_failed_install_does_not_stop_others(world: FakeFederation) -> None:
 def test_pod_that_cannot_start_ends_wait(world: FakeFederation) -> None:
     world.wan.helms["eks"].hooks = wait_until_stopped
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     waiting = {"name": "job", "ready": False, "state": {"waiting": {"reason": "ErrImageNeverPull"}}}
     meta = {"name": "consul-gateway-resources-y", "namespace": "consul", "labels": LABELS}
     world.clusters["eks"].put({"kind": "Pod", "metadata": meta, "status": {"containerStatuses": [waiting]}})
@@ -155,7 +157,7 @@ def test_pod_that_cannot_start_ends_wait(world: FakeFederation) -> None:
 def test_timeout_error_names_unfinished_hooks(world: FakeFederation) -> None:
     world.wan.helms["eks"].hooks = wait_until_stopped
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     add_job(world.clusters["eks"], "consul-server-acl-init")
     world.clusters["eks"].remove(Ref("Pod", "consul-server-acl-init-x", "consul"))
     with pytest.raises(DeadlineError, match="eks: timed out after 60 s: helm is waiting for consul-server-acl-init"):
@@ -181,7 +183,7 @@ def test_install_deletes_earlier_jobs_and_lease(world: FakeFederation) -> None:
     for name in ("consul-server-acl-init", "consul-gateway-resources"):
         add_job(cluster, name)
     cluster.put({"kind": "Lease", "metadata": {"name": LEASE.name, "namespace": "consul"}})
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     assert cluster.find(LEASE) is None
     assert not cluster.list("Job", "consul")
 
@@ -196,18 +198,18 @@ def test_install_deletes_jobs_after_repairing_release(world: FakeFederation) -> 
         add_job(cluster, "consul-server-acl-init")
 
     helm.repair = repair  # type: ignore[method-assign]
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     assert done == [("consul", "consul")]
     assert not cluster.list("Job", "consul")
 
 
 def test_upgrade_keeps_lease_of_running_injector(world: FakeFederation) -> None:
-    datacenters.act(world.context())
+    datacenter_step.act(world.context())
     cluster = world.clusters["eks"]
     cluster.put({"kind": "Lease", "metadata": {"name": LEASE.name, "namespace": "consul"}})
     world.wan.helms["eks"].leave("consul", "consul", "failed")
     context = world.context()
-    datacenters.act(context)
+    datacenter_step.act(context)
     wait_for_hooks(context)
     assert cluster.find(LEASE) is not None
     assert world.wan.helms["eks"].installs == ["consul", "consul"]
@@ -229,7 +231,7 @@ def test_upgrade_waits_for_helm_although_workloads_are_ready(world: FakeFederati
     world.wan.helms["eks"].begins = hook
     end_hooks_on_sleep(world, context, release)
     runner.run(context)
-    assert datacenters.plan(world.context()) == ()
+    assert datacenter_step.plan(world.context()) == ()
     found = world.wan.helms["eks"].release("consul", "consul")
     assert found is not None
     assert (found.status, found.revision) == ("deployed", 2)
@@ -256,8 +258,8 @@ def test_failed_run_stops_helm_and_next_run_continues(world: FakeFederation) -> 
     runner.run(world.context())
     for dc in world.federation.datacenters:
         context = world.context()
-        addresses = releases.get_gateway_addresses(context) or {}
-        assert releases.find_change(context, dc, releases.create_consul_spec(context, dc, addresses)) is None
+        addresses = mesh_releases.get_gateway_addresses(context) or {}
+        assert mesh_releases.find_change(context, dc, mesh_releases.create_consul_spec(context, dc, addresses)) is None
 
 
 def test_install_waits_for_hooks(world: FakeFederation) -> None:
@@ -269,8 +271,8 @@ def test_install_waits_for_hooks(world: FakeFederation) -> None:
     world.wan.helms["aks"].hooks = hook
     end_hooks_on_sleep(world, context, release)
     primary = world.federation.primary
-    addresses = releases.get_gateway_addresses(context) or {}
-    releases.install(context, "upgrade", primary, releases.create_consul_spec(context, primary, addresses))
+    addresses = mesh_releases.get_gateway_addresses(context) or {}
+    mesh_releases.install(context, "upgrade", primary, mesh_releases.create_consul_spec(context, primary, addresses))
     assert release.is_set()
     assert not context.installs.is_running("aks")
 

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from meshkit.mesh.federation.charts.official import chart_versions, keys
+from meshkit.mesh.federation.charts.official import chart_versions, value_checks
 
-FOLDER = Path(keys.__file__).with_name("chart_keys")
+FOLDER = Path(value_checks.__file__).with_name("chart_keys")
 
 
 def found(values: dict[str, Any], version: str = "1.9.11") -> list[tuple[str, str]]:
-    return [(".".join(each.where), each.near) for each in keys.find_unknown_keys(values, version)]
+    return [(".".join(each.where), each.near) for each in value_checks.find_unknown_keys(values, version)]
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_unknown_keys_are_found_with_suggestion(values: dict[str, Any], expected
     ],
 )
 def test_values_that_must_be_mappings_are_found(values: dict[str, Any], expected: list[str]) -> None:
-    assert [".".join(where) for where in keys.find_flat_values(values, "1.9.11")] == expected
+    assert [".".join(where) for where in value_checks.find_flat_values(values, "1.9.11")] == expected
 
 
 def test_keys_depend_on_chart_version() -> None:

@@ -15,11 +15,11 @@ from fakes.network import DROPPED, REACHED, REFUSED, TIMED_OUT
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import lock, runner
-from meshkit.mesh.federation.charts.official import controller, network, network_objects, network_pods
-from meshkit.mesh.federation.charts.official.network_objects import CLIENT, LISTENER
+from meshkit.mesh.federation import federation_lock, runner
+from meshkit.mesh.federation.charts.official import network_test, resource_store
+from meshkit.mesh.federation.charts.official.network_test import CLIENT, LISTENER
 from meshkit.mesh.federation.removal import teardown
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation.steps import preflight_step
 
 PREFLIGHT = [step for step in runner.STEPS if step.name == "preflight"]
 
@@ -42,7 +42,7 @@ def change(world: FakeFederation, name: str, **fields: Any) -> None:
 
 def run(world: FakeFederation, killer: Killer | None = None) -> list[str]:
     """Run preflight under the lock, and return its notes."""
-    with lock.held(world.context(killer=killer, timeout_s=600)) as locked:
+    with federation_lock.held(world.context(killer=killer, timeout_s=600)) as locked:
         runner.run(locked, PREFLIGHT)
     return [f"{event.scope}: {event.text}" for event in world.events if isinstance(event, Note)]
 
@@ -155,7 +155,7 @@ def test_test_without_result_is_a_note(world: FakeFederation, fields: dict[str, 
 
 def test_refused_webhook_is_a_note_and_other_tests_run(world: FakeFederation) -> None:
     def refuse(manifest: dict[str, Any], _: object) -> None:
-        if manifest["kind"] == network_objects.WEBHOOK_KIND:
+        if manifest["kind"] == network_test.WEBHOOK_KIND:
             raise MeshkitError("policy no-webhooks denied request")
 
     world.clusters["aks"].admission = refuse
@@ -222,7 +222,7 @@ def test_pods_use_users_values(world: FakeFederation) -> None:
 
 
 def test_jobs_outlast_the_longest_test() -> None:
-    assert network_objects.DEADLINE_S > network_pods.START_S + network_pods.ANSWER_S
+    assert network_test.DEADLINE_S > network_test.START_S + network_test.ANSWER_S
 
 
 @pytest.mark.parametrize(
@@ -237,7 +237,7 @@ def test_jobs_outlast_the_longest_test() -> None:
 def test_plan_writes_nothing_and_lists_untested_connections(world: FakeFederation, url: str, doubt: str) -> None:
     change(world, "eks", api_server=url)
     killer = Killer(at_write=0)
-    changes = network.plan(world.context(killer=killer))
+    changes = network_test.plan(world.context(killer=killer))
     assert killer.writes == 0
     assert [(each.action, each.datacenter) for each in changes] == [("verify", dc) for dc in ("aks", "eks", "eks")]
     assert all(each.why.startswith("not tested yet") for each in changes)
@@ -245,7 +245,7 @@ def test_plan_writes_nothing_and_lists_untested_connections(world: FakeFederatio
 
 
 def test_only_new_connections_are_tested_later(official: FakeFederation) -> None:
-    assert preflight.plan(official.context()) == ()
+    assert preflight_step.plan(official.context()) == ()
     official.add_cluster("gke")
     official.federation = officially(described(("aks", "eks", "gke")))
     for each in official.networks.values():
@@ -259,14 +259,14 @@ def test_only_new_connections_are_tested_later(official: FakeFederation) -> None
 
 def test_changed_url_is_tested(official: FakeFederation) -> None:
     change(official, "eks", values={"global": {"federation": {"k8sAuthMethodHost": "https://new.example/"}}})
-    assert [each.what for each in preflight.plan(official.context())] == [
+    assert [each.what for each in preflight_step.plan(official.context())] == [
         "that pods in aks reach the API server https://new.example"
     ]
 
 
 def test_variable_skips_test(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(network.SKIP, "1")
-    assert network.plan(world.context()) == ()
+    monkeypatch.setenv(network_test.SKIP, "1")
+    assert network_test.plan(world.context()) == ()
 
 
 def test_gitops_keeps_objects_without_helm_release(world: FakeFederation) -> None:
@@ -300,17 +300,15 @@ def test_next_run_cleans_up_after_interruption_at_any_write(
 
 def test_destroy_removes_objects_of_killed_run(official: FakeFederation) -> None:
     cluster, (_, eks) = official.clusters["eks"], official.federation.datacenters
-    cluster.create(network_objects.create_webhook(cluster.find(Ref("Namespace", "consul")) or {}))
-    cluster.create(
-        network_objects.create_service(cluster.create(network_objects.create_listener(official.federation, eks)))
-    )
+    cluster.create(network_test.create_webhook(cluster.find(Ref("Namespace", "consul")) or {}))
+    cluster.create(network_test.create_service(cluster.create(network_test.create_listener(official.federation, eks))))
     cluster.put({"kind": "Namespace", "metadata": {"name": "consul"}})  # the user's namespace stays
     teardown.destroy_federation(plans.for_removal(official.context()), official.federation.datacenters)
     assert list_leftovers(official) == []
 
 
 def test_test_needs_the_lease(world: FakeFederation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with lock.held(world.context()) as other:
+    with federation_lock.held(world.context()) as other:
         other.acquire_lease()
         monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "elsewhere"))
         with pytest.raises(MeshkitError, match="has been changing federation"):
@@ -319,5 +317,5 @@ def test_test_needs_the_lease(world: FakeFederation, tmp_path: Path, monkeypatch
 
 
 def test_hint_for_silent_webhook_names_port(world: FakeFederation) -> None:
-    error = controller.convert_error(MeshkitError("failed calling webhook"), world.federation.primary)
+    error = resource_store.convert_error(MeshkitError("failed calling webhook"), world.federation.primary)
     assert "TCP 8080" in error.hint

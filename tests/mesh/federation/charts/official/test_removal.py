@@ -20,10 +20,9 @@ from meshkit.base.events import Note
 from meshkit.base.model.changes import PROTECTED_KINDS, RELEASE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.charts.official import removal, resources
-from meshkit.mesh.federation.config_entries import service_intentions
-from meshkit.mesh.federation.removal import deleted_data, teardown
+from meshkit.mesh.federation import runner, user_intentions
+from meshkit.mesh.federation.charts.official import entry_resources, official_removal
+from meshkit.mesh.federation.removal import teardown
 
 MARKER = Ref("ConfigMap", "meshkit-federation", "consul")
 INTENTIONS = "serviceintentions.consul.hashicorp.com"
@@ -42,7 +41,7 @@ def controller(mesh: FakeFederation) -> FakeController:
         cluster.put({"kind": "Lease", "metadata": {"name": "consul-controller-lock", "namespace": "consul"}})
         cluster.put({"kind": "Secret", "metadata": made_by_hooks("consul-webhook-cert", {"managed-by": "consul-k8s"})})
         cluster.put({"kind": "ServiceAccount", "metadata": made_by_hooks("consul-tls-init", controllers.LABELS)})
-    service_intentions.write(mesh.context(), Intention("web", "api", "allow"))
+    user_intentions.write(mesh.context(), Intention("web", "api", "allow"))
     for cluster in mesh.clusters.values():
         for _ in range(3):
             cluster.list("Namespace")
@@ -60,7 +59,7 @@ def theirs(name: str, **metadata: Any) -> dict[str, Any]:
     """Return a user's resource in another namespace."""
     spec = {"destination": {"name": name}, "sources": [{"name": "web", "action": "allow"}]}
     meta = {"name": name, "namespace": "shop", **metadata}
-    return {"apiVersion": resources.API_VERSION, "kind": "ServiceIntentions", "metadata": meta, "spec": spec}
+    return {"apiVersion": entry_resources.API_VERSION, "kind": "ServiceIntentions", "metadata": meta, "spec": spec}
 
 
 def made_by_hooks(name: str, labels: dict[str, str]) -> dict[str, Any]:
@@ -261,7 +260,7 @@ def test_crds_without_release_are_deleted_only_with_gitops(
     cluster.put(kept)
     cluster.put({"kind": "ServiceSplitter", "metadata": {"name": "shop", "namespace": "shop"}, "spec": {}})
     mesh.federation = replace(mesh.federation, gitops=gitops)
-    removal.delete_custom_resources(plans.for_removal(mesh.context()), mesh.federation.primary)
+    official_removal.delete_custom_resources(plans.for_removal(mesh.context()), mesh.federation.primary)
     assert cluster.every("ServiceIntentions") == []
     assert bool(cluster.every("ServiceSplitter")) is not gitops
 
@@ -270,7 +269,7 @@ def test_resource_recreated_by_gitops_is_named(mesh: FakeFederation, cluster: Fa
     cluster.controllers.append(lambda: cluster.put(theirs("again")) and None)
     mesh.federation = replace(mesh.federation, gitops=True)
     with pytest.raises(DeadlineError, match="not deleted yet: serviceintentions shop/again") as raised:
-        removal.delete_custom_resources(plans.for_removal(mesh.context()), mesh.federation.primary)
+        official_removal.delete_custom_resources(plans.for_removal(mesh.context()), mesh.federation.primary)
     assert raised.value.hint == "remove these resources from Git, so that GitOps doesn't re-create them"
 
 
@@ -321,7 +320,7 @@ def notes(mesh: FakeFederation) -> Iterator[tuple[str, str]]:
 
 def list_planned(mesh: FakeFederation) -> list[str]:
     """Return the custom resources that the plan of the removal names."""
-    found = deleted_data.list_deletions(mesh.context(), mesh.federation.datacenters)
+    found = teardown.list_deletions(mesh.context(), mesh.federation.datacenters)
     custom = (each for each in found if each.kind not in (*PROTECTED_KINDS, RELEASE))
     return sorted(f"{each.cluster}: {each.kind.lower()} {each.namespace}/{each.name}" for each in custom)
 
@@ -349,7 +348,7 @@ def test_plan_names_no_resources_of_meshkit(mesh: FakeFederation) -> None:
     assert list_planned(mesh) == []
     mesh.control()
     controllers.install(mesh.wan, "eks")
-    service_intentions.write(mesh.context(), Intention("web", "api", "allow"))
+    user_intentions.write(mesh.context(), Intention("web", "api", "allow"))
     assert list_planned(mesh) == []
 
 

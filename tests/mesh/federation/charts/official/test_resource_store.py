@@ -14,9 +14,9 @@ from meshkit.base.kubernetes import get_condition
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import compare_and_set
-from meshkit.mesh.federation.charts.official import resources
-from meshkit.mesh.federation.config_entries import service_intentions, stores
+from meshkit.mesh.federation import entry_store, user_intentions
+from meshkit.mesh.federation.charts import chart_choice
+from meshkit.mesh.federation.charts.official import entry_resources
 
 KIND = "ServiceIntentions"
 ALLOW = Intention("web", "api", "allow")
@@ -44,7 +44,7 @@ def create_user_resource(
     """Return a ServiceIntentions resource for the service ``api`` that a user created."""
     spec = {"destination": {"name": "api"}, "sources": list(sources) or [{"name": "batch", "action": "allow"}]}
     meta = {"name": name, "namespace": namespace, **metadata}
-    return {"apiVersion": resources.API_VERSION, "kind": KIND, "metadata": meta, "spec": spec}
+    return {"apiVersion": entry_resources.API_VERSION, "kind": KIND, "metadata": meta, "spec": spec}
 
 
 def read_entry(mesh: FakeFederation, name: str = "api") -> dict[str, Any]:
@@ -59,44 +59,44 @@ def write_through_api(mesh: FakeFederation, *, meta: dict[str, str] | None = Non
 
 
 def test_write_creates_resource(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     made = cluster.find(OURS)
     assert made
     assert made["metadata"]["labels"] == {"app.kubernetes.io/managed-by": "meshkit"}
     assert made["spec"] == {"destination": {"name": "api"}, "sources": [{"name": "web", "action": "allow"}]}
-    assert read_entry(mesh)["Meta"][resources.DATACENTER] == "aks"
-    assert service_intentions.list_intentions(mesh.context()) == (ALLOW,)
-    assert service_intentions.write(mesh.context(), ALLOW) is False
+    assert read_entry(mesh)["Meta"][entry_resources.DATACENTER] == "aks"
+    assert user_intentions.list_intentions(mesh.context()) == (ALLOW,)
+    assert user_intentions.write(mesh.context(), ALLOW) is False
 
 
 def test_rewrite_waits_for_change(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
-    entries = stores.create_store(mesh.context())
-    compare_and_set.rewrite(entries, lambda _, entry: config_entries.with_intention(entry, DENY), ["api"])
+    user_intentions.write(mesh.context(), ALLOW)
+    entries = chart_choice.create_entry_store(mesh.context())
+    entry_store.rewrite(entries, lambda _, entry: config_entries.with_intention(entry, DENY), ["api"])
     assert [source["Action"] for source in read_entry(mesh)["Sources"]] == ["deny"]
     assert get_condition(cluster.find(OURS) or {}, "Synced")["status"] == "True"
 
 
 def test_remove_deletes_resource_with_last_source(mesh: FakeFederation, cluster: FakeCluster) -> None:
     for wanted in (ALLOW, OTHER):
-        service_intentions.write(mesh.context(), wanted)
-    assert service_intentions.remove(mesh.context(), "web", "api") is True
-    assert service_intentions.list_intentions(mesh.context()) == (OTHER,)
-    assert service_intentions.remove(mesh.context(), "batch", "api") is True
+        user_intentions.write(mesh.context(), wanted)
+    assert user_intentions.remove(mesh.context(), "web", "api") is True
+    assert user_intentions.list_intentions(mesh.context()) == (OTHER,)
+    assert user_intentions.remove(mesh.context(), "batch", "api") is True
     assert cluster.find(OURS) is None
-    assert service_intentions.list_intentions(mesh.context()) == ()
+    assert user_intentions.list_intentions(mesh.context()) == ()
 
 
 def test_write_changes_resource_of_user(mesh: FakeFederation, cluster: FakeCluster) -> None:
     permitted = {"name": "batch", "permissions": [{"action": "allow", "http": {"pathPrefix": "/"}}]}
     cluster.put(create_user_resource(permitted, labels={"team": "shop"}))
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     found = cluster.find(Ref(KIND, "shop", "default"))
     assert found
     assert found["spec"]["sources"] == [permitted, {"name": "web", "action": "allow"}]
     assert found["metadata"]["labels"] == {"team": "shop"}
     assert cluster.find(OURS) is None
-    service_intentions.remove(mesh.context(), "web", "api")
+    user_intentions.remove(mesh.context(), "web", "api")
     assert (cluster.find(Ref(KIND, "shop", "default")) or {})["spec"]["sources"] == [permitted]
 
 
@@ -104,63 +104,63 @@ def test_write_keeps_http_permissions(mesh: FakeFederation, cluster: FakeCluster
     permitted = {"name": "web", "permissions": [{"action": "allow", "http": {"pathPrefix": "/"}}]}
     cluster.put(create_user_resource(permitted))
     with pytest.raises(MeshkitError, match="the intention from web to api, because it has HTTP permissions") as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert raised.value.hint.endswith(" get serviceintentions -A")
 
 
 def test_write_uses_api_for_entry_from_api(mesh: FakeFederation, cluster: FakeCluster) -> None:
     # If meshkit created a resource, later writes through Consul's API would fail.
     write_through_api(mesh, meta={"team": "shop"})
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     assert cluster.every(KIND) == []
     assert read_entry(mesh)["Meta"] == {"team": "shop"}
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
-    assert service_intentions.remove(mesh.context(), "web", "api") is True
-    assert service_intentions.remove(mesh.context(), "batch", "api") is True
-    assert service_intentions.list_intentions(mesh.context()) == ()
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
+    assert user_intentions.remove(mesh.context(), "web", "api") is True
+    assert user_intentions.remove(mesh.context(), "batch", "api") is True
+    assert user_intentions.list_intentions(mesh.context()) == ()
 
 
 @pytest.mark.parametrize(
     "meta",
     [
         pytest.param({"owner": "meshkit"}, id="meshkit with the light chart"),
-        pytest.param({resources.DATACENTER: "gone"}, id="removed datacenter"),
+        pytest.param({entry_resources.DATACENTER: "gone"}, id="removed datacenter"),
     ],
 )
 def test_write_takes_over_unmanaged_entry(mesh: FakeFederation, cluster: FakeCluster, meta: dict[str, str]) -> None:
     write_through_api(mesh, meta=meta, Description="d")
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     found = cluster.find(OURS)
     assert found
-    assert resources.MIGRATE not in found["metadata"].get("annotations", {})
+    assert entry_resources.MIGRATE not in found["metadata"].get("annotations", {})
     assert found["spec"]["sources"] == [
         {"name": "batch", "action": "allow", "description": "d"},
         {"name": "web", "action": "allow"},
     ]
-    assert read_entry(mesh)["Meta"][resources.DATACENTER] == "aks"
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
+    assert read_entry(mesh)["Meta"][entry_resources.DATACENTER] == "aks"
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
 
 
 def test_write_uses_api_for_entry_that_resource_cannot_express(mesh: FakeFederation, cluster: FakeCluster) -> None:
     write_through_api(mesh, meta={"owner": "meshkit"})
     mesh.wan.store("aks").entries["service-intentions", "api"]["Partition"] = "other"
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     assert cluster.every(KIND) == []
     assert read_entry(mesh)["Partition"] == "other"
 
 
 def test_write_creates_missing_resource_of_controller_entry(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    write_through_api(mesh, meta={resources.DATACENTER: "aks"})
-    assert service_intentions.write(mesh.context(), ALLOW) is True
+    write_through_api(mesh, meta={entry_resources.DATACENTER: "aks"})
+    assert user_intentions.write(mesh.context(), ALLOW) is True
     assert cluster.find(OURS)
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
 
 
 def test_entry_of_another_datacenter_is_an_error(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    write_through_api(mesh, meta={resources.DATACENTER: "eks"})
+    write_through_api(mesh, meta={entry_resources.DATACENTER: "eks"})
     for act in (
-        lambda: service_intentions.write(mesh.context(), ALLOW),
-        lambda: service_intentions.remove(mesh.context(), "batch", "api"),
+        lambda: user_intentions.write(mesh.context(), ALLOW),
+        lambda: user_intentions.remove(mesh.context(), "batch", "api"),
     ):
         with pytest.raises(
             MeshkitError, match="a custom resource in datacenter eks manages the intentions to api"
@@ -176,7 +176,7 @@ def test_unmanaged_entry_with_resource_is_an_error(mesh: FakeFederation, cluster
     with pytest.raises(
         MeshkitError, match="Consul did not apply ServiceIntentions shop: ExternallyManagedConfig"
     ) as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert (
         raised.value.hint
         == "delete either the config entry that was written through Consul's API, or the serviceintentions shop"
@@ -187,32 +187,32 @@ def test_unmanaged_entry_with_resource_is_an_error(mesh: FakeFederation, cluster
 def test_remove_deletes_resource_and_unmanaged_entry(mesh: FakeFederation, cluster: FakeCluster) -> None:
     write_through_api(mesh)
     cluster.put(create_user_resource())
-    assert service_intentions.remove(mesh.context(), "batch", "api") is True
+    assert user_intentions.remove(mesh.context(), "batch", "api") is True
     assert cluster.every(KIND) == []
-    assert service_intentions.list_intentions(mesh.context()) == ()
+    assert user_intentions.list_intentions(mesh.context()) == ()
 
 
 def test_write_removes_annotation_of_failed_migration(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    write_through_api(mesh, meta={resources.DATACENTER: "aks"}, Action="deny")
-    cluster.put(create_user_resource(annotations={resources.MIGRATE: "true"}))
-    assert service_intentions.write(mesh.context(), ALLOW) is True
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
+    write_through_api(mesh, meta={entry_resources.DATACENTER: "aks"}, Action="deny")
+    cluster.put(create_user_resource(annotations={entry_resources.MIGRATE: "true"}))
+    assert user_intentions.write(mesh.context(), ALLOW) is True
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
 
 
 def test_write_keeps_concurrent_change(
     mesh: FakeFederation, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), ALLOW)
     plain, waiting = cluster.patch, [Intention("third", "api", "deny")]
 
     def patch(*args: Any, **options: Any) -> Any:
         if waiting:
-            service_intentions.write(mesh.context(), waiting.pop())
+            user_intentions.write(mesh.context(), waiting.pop())
         return plain(*args, **options)
 
     monkeypatch.setattr(cluster, "patch", patch)
-    assert service_intentions.write(mesh.context(), OTHER) is True
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER, Intention("third", "api", "deny")}
+    assert user_intentions.write(mesh.context(), OTHER) is True
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER, Intention("third", "api", "deny")}
 
 
 @pytest.mark.parametrize("name", ["meshkit-api", "theirs"])
@@ -227,16 +227,16 @@ def test_write_changes_concurrently_created_resource(
         return plain(manifest)
 
     monkeypatch.setattr(cluster, "create", create)
-    assert service_intentions.write(mesh.context(), ALLOW) is True
-    assert set(service_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
+    assert user_intentions.write(mesh.context(), ALLOW) is True
+    assert set(user_intentions.list_intentions(mesh.context())) == {ALLOW, OTHER}
     assert [found["metadata"]["name"] for found in cluster.every(KIND)] == [name]
 
 
 def test_write_waits_for_deletion(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    service_intentions.write(mesh.context(), OTHER)
+    user_intentions.write(mesh.context(), OTHER)
     cluster.delete(OURS)
-    assert service_intentions.write(mesh.context(), ALLOW) is True
-    assert service_intentions.list_intentions(mesh.context()) == (ALLOW,)
+    assert user_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.list_intentions(mesh.context()) == (ALLOW,)
 
 
 def test_resource_for_another_destination_is_an_error(mesh: FakeFederation, cluster: FakeCluster) -> None:
@@ -246,7 +246,7 @@ def test_resource_for_another_destination_is_an_error(mesh: FakeFederation, clus
     with pytest.raises(
         MeshkitError, match="ServiceIntentions meshkit-api already exists for another destination"
     ) as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert raised.value.hint.endswith(" -n consul get serviceintentions meshkit-api -o yaml")
     assert (cluster.find(OURS) or {})["spec"] == taken["spec"]
 
@@ -254,16 +254,16 @@ def test_resource_for_another_destination_is_an_error(mesh: FakeFederation, clus
 def test_timeout_error_contains_message_from_consul(mesh: FakeFederation, controller: FakeController) -> None:
     controller.fails_with = "writing config entry to consul: Unexpected response code: 500"
     with pytest.raises(DeadlineError, match=r"not synced yet: ConsulAgentError writing config entry.*500") as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert raised.value.hint == "check that Consul is healthy in aks: meshkit check"
 
 
 def test_failing_webhook_is_an_error(mesh: FakeFederation, controller: FakeController) -> None:
-    service_intentions.write(mesh.context(), ALLOW)
+    user_intentions.write(mesh.context(), ALLOW)
     controller.stop()
     for wanted in (DENY, Intention("web", "cart", "allow")):
         with pytest.raises(MeshkitError, match="aks: the webhook of Consul's injector does not respond") as raised:
-            service_intentions.write(mesh.context(), wanted)
+            user_intentions.write(mesh.context(), wanted)
         assert "get pods -l app=consul,component=connect-injector" in raised.value.hint
         assert "no endpoints available" in raised.value.detail
 
@@ -271,12 +271,12 @@ def test_failing_webhook_is_an_error(mesh: FakeFederation, controller: FakeContr
 def test_write_waits_for_restarting_webhook(mesh: FakeFederation, controller: FakeController) -> None:
     controller.stop()
     mesh.clock.at(mesh.clock.slept_s + 5, controller.start)
-    assert service_intentions.write(mesh.context(), ALLOW) is True
-    assert service_intentions.list_intentions(mesh.context()) == (ALLOW,)
+    assert user_intentions.write(mesh.context(), ALLOW) is True
+    assert user_intentions.list_intentions(mesh.context()) == (ALLOW,)
 
 
 def test_missing_crd_is_an_error(mesh: FakeFederation, cluster: FakeCluster) -> None:
-    cluster.remove(Ref("CustomResourceDefinition", resources.INTENTIONS_CRD))
+    cluster.remove(Ref("CustomResourceDefinition", entry_resources.INTENTIONS_CRD))
     with pytest.raises(MeshkitError, match="aks: the cluster has no Consul CRDs") as raised:
-        service_intentions.write(mesh.context(), ALLOW)
+        user_intentions.write(mesh.context(), ALLOW)
     assert raised.value.hint == "create the CRDs again: meshkit federate"

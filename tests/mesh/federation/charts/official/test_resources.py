@@ -9,8 +9,8 @@ import pytest
 
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation.charts.official import resources
-from meshkit.mesh.federation.charts.official.resources import create_entry, create_resource
+from meshkit.mesh.federation.charts.official import entry_resources
+from meshkit.mesh.federation.charts.official.entry_resources import create_entry, create_resource
 
 KIND = "ServiceIntentions"
 HTTP = {
@@ -50,9 +50,9 @@ ENTRIES = [
 def test_entry_survives_conversion(written: dict[str, Any]) -> None:
     back = create_entry(create_resource(written, "consul", {}))
     assert back == written
-    assert resources.is_equivalent(back, from_consul(written))
+    assert entry_resources.is_equivalent(back, from_consul(written))
     assert create_entry(create_resource(from_consul(written), "consul", {})).keys() == written.keys()
-    assert resources.is_expressible(from_consul(written))
+    assert entry_resources.is_expressible(from_consul(written))
 
 
 def test_create_spec_uses_resource_spelling() -> None:
@@ -92,20 +92,20 @@ def test_create_spec_uses_resource_spelling() -> None:
     ],
 )
 def test_is_equivalent_detects_differences(one: dict[str, Any], other: dict[str, Any]) -> None:
-    assert not resources.is_equivalent(entry({"Name": "web", **one}), entry({"Name": "web", **other}))
+    assert not entry_resources.is_equivalent(entry({"Name": "web", **one}), entry({"Name": "web", **other}))
 
 
 def test_is_expressible_rejects_other_partition() -> None:
-    assert not resources.is_expressible(entry({"Name": "web", "Action": "allow"}, Partition="other"))
+    assert not entry_resources.is_expressible(entry({"Name": "web", "Action": "allow"}, Partition="other"))
 
 
 def test_get_entry_name_ignores_other_namespaces() -> None:
     spec = {"destination": {"name": "api", "namespace": "other"}}
-    assert resources.get_entry_name({"kind": KIND, "spec": spec}) == ""
+    assert entry_resources.get_entry_name({"kind": KIND, "spec": spec}) == ""
     spec = {"destination": {"name": "api", "namespace": "default"}}
-    assert resources.get_entry_name({"kind": KIND, "spec": spec}) == "api"
-    assert resources.get_entry_name({"kind": KIND}) == ""
-    assert resources.create_spec(entry(Namespace="other"))["destination"] == {"name": "api", "namespace": "other"}
+    assert entry_resources.get_entry_name({"kind": KIND, "spec": spec}) == "api"
+    assert entry_resources.get_entry_name({"kind": KIND}) == ""
+    assert entry_resources.create_spec(entry(Namespace="other"))["destination"] == {"name": "api", "namespace": "other"}
 
 
 def test_resource_without_sources_is_converted() -> None:
@@ -118,7 +118,7 @@ NAMES = ("*", "api", "a", "any", "Api", "API", "a_b", "a.b", "a-b", "_", "é", "
 
 
 def test_create_name_is_unique_and_valid() -> None:
-    made = [resources.create_name(name) for name in NAMES]
+    made = [entry_resources.create_name(name) for name in NAMES]
     assert len(set(made)) == len(NAMES)
     for name in made:
         assert re.fullmatch(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", name), name
@@ -130,6 +130,6 @@ def test_create_name_is_unique_and_valid() -> None:
 def test_entry_with_old_gateway_limits_is_not_applied() -> None:
     wanted = config_entries.with_gateway_limits(None)
     old = wanted | {"UpstreamConfig": {"Defaults": {"Limits": config_entries.GATEWAY_LIMITS | {"MaxConnections": 5}}}}
-    assert not resources.is_applied(wanted, old)
-    assert not resources.is_applied(wanted, wanted | {"UpstreamConfig": None})
-    assert resources.is_applied(wanted, wanted | {"TransparentProxy": {}, "ModifyIndex": 7})
+    assert not entry_resources.is_applied(wanted, old)
+    assert not entry_resources.is_applied(wanted, wanted | {"UpstreamConfig": None})
+    assert entry_resources.is_applied(wanted, wanted | {"TransparentProxy": {}, "ModifyIndex": 7})

@@ -21,14 +21,13 @@ from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.consul_names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
-from meshkit.mesh.federation import lock, runner
-from meshkit.mesh.federation.backup.archive import Backup
-from meshkit.mesh.federation.backup.create import create_backup
-from meshkit.mesh.federation.charts.official import restore as official_restore
-from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation import federation_lock, runner, user_intentions
+from meshkit.mesh.federation.backup_archive import Backup
+from meshkit.mesh.federation.backup_creation import create_backup
+from meshkit.mesh.federation.charts.official import official_restore
 from meshkit.mesh.federation.removal import datacenter_removal
-from meshkit.mesh.federation.restore.restore_steps import create_steps
-from meshkit.mesh.federation.steps import datacenters
+from meshkit.mesh.federation.restore_steps import create_steps
+from meshkit.mesh.federation.steps import datacenter_step
 
 SERVERS, GATEWAY = ("StatefulSet", "consul", "consul-server"), Ref("Deployment", "consul-mesh-gateway", "consul")
 
@@ -55,12 +54,12 @@ def jobs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 @pytest.fixture
 def backup(official: FakeFederation) -> Backup:
     """Return a backup of a federation with an intention."""
-    service_intentions.write(official.context(), Intention("web", "api", "allow"))
+    user_intentions.write(official.context(), Intention("web", "api", "allow"))
     return create_backup(official.context())[0]
 
 
 def restore(mesh: FakeFederation, backup: Backup, name: str = "aks") -> None:
-    with lock.held(mesh.context()) as locked:
+    with federation_lock.held(mesh.context()) as locked:
         runner.run(locked, create_steps(mesh.federation, name, backup))
 
 
@@ -102,7 +101,10 @@ def test_federate_does_not_install_empty_primary(
 ) -> None:
     assert can_connect(official)
     _ = lose_primary(official, monkeypatch) if has_servers else official.add_cluster("aks")
-    with pytest.raises(MeshkitError, match="the primary has lost its tokens"), lock.held(official.context()) as locked:
+    with (
+        pytest.raises(MeshkitError, match="the primary has lost its tokens"),
+        federation_lock.held(official.context()) as locked,
+    ):
         runner.run(locked)
     official.clusters["aks"].settle("Deployment", "consul", "")
     assert can_connect(official)
@@ -117,7 +119,7 @@ def test_federate_does_not_start_gateway_of_empty_primary_that_is_down(
     official.clusters["aks"].rollouts[SERVERS] = Rollout(polls=10**6)
     official.clusters["aks"].settle(*SERVERS)
     with pytest.raises(MeshkitError, match="the primary has lost its tokens"):
-        datacenters.act(official.context())
+        datacenter_step.act(official.context())
     assert official.wan.values("aks")["meshGateway"]["replicas"] == 0
 
 
@@ -125,7 +127,7 @@ def test_federate_repairs_primary_that_has_data_and_is_down(official: FakeFedera
     official.clusters["aks"].rollouts[SERVERS] = Rollout(polls=20)
     official.clusters["aks"].settle(*SERVERS)
     assert not official.wan.serving("aks")
-    datacenters.act(official.context())
+    datacenter_step.act(official.context())
     assert official.wan.serving("aks")
 
 
@@ -137,7 +139,10 @@ def test_federate_protects_secondary_that_is_partly_ready(
     official.add_cluster("aks")
     status = fake_workloads.status
     monkeypatch.setattr(fake_workloads, "status", lambda *arguments: status(*arguments) | {"updatedReplicas": 0})
-    with pytest.raises(MeshkitError, match="the primary has lost its tokens"), lock.held(official.context()) as locked:
+    with (
+        pytest.raises(MeshkitError, match="the primary has lost its tokens"),
+        federation_lock.held(official.context()) as locked,
+    ):
         runner.run(locked)
     assert official.clusters["aks"].find(GATEWAY) is None
 
@@ -181,8 +186,8 @@ def test_secondaries_log_in_one_after_the_other(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_restore_resets_resources_of_meshkit(official: FakeFederation, backup: Backup, jobs: list[str]) -> None:
-    service_intentions.write(official.context(), Intention("web", "api", "deny"))
-    service_intentions.write(official.context(), Intention("web", "db", "allow"))
+    user_intentions.write(official.context(), Intention("web", "api", "deny"))
+    user_intentions.write(official.context(), Intention("web", "db", "allow"))
     # The real controller compares unchanged resources with Consul only when it starts, which is after the Job.
     controllers = official.clusters["aks"].controllers
     look = controllers.pop()
@@ -223,7 +228,7 @@ def test_gateway_of_secondary_keeps_newer_token_until_it_is_replaced(official: F
     official.add_cluster("aks")
     steps = create_steps(official.federation, "aks", backup)
     place = [step.name for step in steps].index("logins")
-    with lock.held(official.context()) as locked:
+    with federation_lock.held(official.context()) as locked:
         runner.run(locked, steps[:place])
     assert official.wan.store("eks").tokens["secret"]["Roles"] == [{"Name": "gateway"}]
     runner.run(official.context(), steps[place:])

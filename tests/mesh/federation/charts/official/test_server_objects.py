@@ -8,15 +8,15 @@ import pytest
 
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.mesh.federation.charts.official import server_objects
+from meshkit.mesh.federation.charts.official import official_values
 
 
 def read_server_settings(datacenter: Datacenter, service: Manifest | None) -> dict[str, object]:
-    return dict(json.loads(server_objects.create_server_settings(datacenter, service)["data"]["meshkit.json"]))
+    return dict(json.loads(official_values.create_server_settings(datacenter, service)["data"]["meshkit.json"]))
 
 
 def test_server_api_has_same_ports_with_both_charts() -> None:
-    spec = server_objects.create_server_service(Datacenter("a", "a"))["spec"]
+    spec = official_values.create_server_service(Datacenter("a", "a"))["spec"]
     assert {port["name"]: (port["port"], port["targetPort"]) for port in spec["ports"]} == {
         "https": (8501, 8501),
         "grpc-tls": (8503, 8502),

@@ -14,7 +14,7 @@ from fakes.kube import FakeCluster
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation.steps import preflight
+from meshkit.mesh.federation.steps import preflight_step
 
 OTHER = {"meta.helm.sh/release-name": "theirs", "meta.helm.sh/release-namespace": "mesh"}
 LEASE = Ref("Lease", "consul-controller-lock", "consul")
@@ -38,7 +38,7 @@ def cluster(world: FakeFederation) -> FakeCluster:
 
 def plan(world: FakeFederation) -> list[tuple[str, str, str]]:
     """Return the changes, without the network test."""
-    changes = preflight.plan(world.context())
+    changes = preflight_step.plan(world.context())
     return [(change.action, change.what, change.why) for change in changes if change.action != "verify"]
 
 
@@ -46,7 +46,7 @@ def find_problem(world: FakeFederation) -> MeshkitError:
     """Return the only problem, and check that nothing was changed."""
     before = {name: cluster.everything() for name, cluster in world.clusters.items()}
     with pytest.raises(MeshkitError) as raised:
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
     assert {name: cluster.everything() for name, cluster in world.clusters.items()} == before
     return raised.value
 
@@ -68,7 +68,7 @@ def create_gateway_crd(plural: str, kind: str = "Gateway", **annotations: str) -
 
 def test_new_clusters_need_no_changes(world: FakeFederation) -> None:
     assert plan(world) == []
-    preflight.act(world.context())
+    preflight_step.act(world.context())
 
 
 def test_light_chart_ignores_existing_crds(world: FakeFederation, cluster: FakeCluster) -> None:
@@ -96,7 +96,7 @@ def test_webhooks_without_service_are_deleted(world: FakeFederation, cluster: Fa
     cluster.put(create_webhooks(annotations=HELM))
     why = f"its Service does not exist: Service consul/{INJECTOR}"
     assert plan(world) == [("delete", f"mutatingwebhookconfiguration/{INJECTOR}", why)]
-    preflight.act(world.context())
+    preflight_step.act(world.context())
     assert cluster.find(WEBHOOKS) is None
     assert plan(world) == []
 
@@ -128,7 +128,7 @@ def test_lease_without_release_is_deleted(world: FakeFederation, cluster: FakeCl
     assert plan(world) == [
         ("delete", "Lease consul-controller-lock", "left by an earlier installation, held by injector-0")
     ]
-    preflight.act(world.context())
+    preflight_step.act(world.context())
     assert cluster.find(LEASE) is None
 
 
@@ -137,7 +137,7 @@ def test_objects_of_hooks_are_deleted(world: FakeFederation, cluster: FakeCluste
         cluster.put({"kind": kind, "metadata": {"name": "consul-tls-init", "namespace": "consul", "labels": LABELS}})
     cluster.put({"kind": "Role", "metadata": {"name": "theirs", "namespace": "consul", "labels": {"app": "shop"}}})
     assert plan(world) == [("delete", "4 objects of the chart's hooks", "the release does not exist")]
-    preflight.act(world.context())
+    preflight_step.act(world.context())
     assert [each for each in cluster.everything() if "tls-init" in each or "theirs" in each] == ["Role consul/theirs"]
 
 
@@ -154,7 +154,7 @@ def test_stuck_crds_are_deleted(world: FakeFederation, cluster: FakeCluster) -> 
         "1 Consul CRDs",
         "left by an incomplete uninstall",
     ) in changes
-    preflight.act(world.context())
+    preflight_step.act(world.context())
     assert cluster.find(INTENTIONS) is None
     assert cluster.every("ServiceIntentions") == []
     assert plan(world) == []
@@ -171,7 +171,7 @@ def test_stuck_routes_are_deleted(world: FakeFederation, cluster: FakeCluster) -
     cluster.put({"kind": "Gateway", "metadata": {"name": "in", **held}, "spec": {"gatewayClassName": "consul"}})
     cluster.delete(Ref(DEFINITION, "httproutes.gateway.networking.k8s.io"))
     cluster.list("Namespace")
-    preflight.act(world.context())
+    preflight_step.act(world.context())
     assert cluster.every("HTTPRoute") == []
     assert [kind["spec"]["names"]["kind"] for kind in cluster.every(DEFINITION)] == ["GatewayClass", "Gateway"]
     assert [gateway["metadata"]["finalizers"] for gateway in cluster.every("Gateway")] == [held["finalizers"]]
@@ -213,7 +213,7 @@ def test_webhooks_of_existing_release_are_kept_without_service(mesh: FakeFederat
     cluster.put(create_webhooks(annotations=HELM))
     cluster.delete(Ref("Service", INJECTOR, "consul"))
     assert plan(mesh) == []
-    preflight.act(mesh.context())
+    preflight_step.act(mesh.context())
     assert cluster.find(WEBHOOKS)
 
 
@@ -223,7 +223,7 @@ def test_problems_of_all_clusters_are_reported_together(world: FakeFederation) -
     world.clusters["aks"].groups.add("gateway.networking.k8s.io")
     world.clusters["eks"].faults.unreachable = True
     with pytest.raises(CombinedError, match="preflight found 3 problems"):
-        preflight.plan(world.context())
+        preflight_step.plan(world.context())
 
 
 def test_missing_permission_is_one_problem(world: FakeFederation, cluster: FakeCluster) -> None:

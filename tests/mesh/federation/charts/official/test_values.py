@@ -14,9 +14,9 @@ import yaml
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul import mesh_images
-from meshkit.mesh.federation.charts.official import keys
+from meshkit.mesh.federation.charts.official import value_checks
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values, schedule_values
-from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
 
 FEDERATION = from_arguments(["aks", "eks", "gke"], servers=3, gateways=2)
 ADDRESSES = {"aks": "203.0.113.1", "eks": "gateway.eks.example", "gke": "2001:db8::1"}
@@ -41,7 +41,7 @@ def test_official_values_match_golden_file(golden: Callable[[str, str], None], n
     federation = official(version)
     datacenter = next(dc for dc in federation.datacenters if dc.name == name)
     values = rendered(datacenter, federation)
-    assert not list(keys.find_unknown_keys(values, version))
+    assert not list(value_checks.find_unknown_keys(values, version))
     kind = "primary" if datacenter.primary else "secondary"
     golden(f"consul-values-official-{version}-{kind}.yaml", yaml.safe_dump(values, sort_keys=False))
 
@@ -54,7 +54,7 @@ def test_mirror_replaces_all_registries(golden: Callable[[str, str], None]) -> N
     found["probe"] = _images(probe_values(light, light.primary, ARCHIVE))
     found["probe of 2.0.3"] = _images(probe_values(versions["2.0.3"], light.primary, ARCHIVE))
     found["schedule"] = _images(schedule_values(light, light.primary, ARCHIVE))
-    assert not list(keys.find_unknown_keys(rendered(versions["2.0.3"].primary, versions["2.0.3"]), "2.0.3"))
+    assert not list(value_checks.find_unknown_keys(rendered(versions["2.0.3"].primary, versions["2.0.3"]), "2.0.3"))
     golden("images-registry.yaml", yaml.safe_dump(found, sort_keys=False))
 
 
@@ -114,7 +114,7 @@ def test_platform_values_are_set_for_official_chart(version: str) -> None:
     datacenter = replace(federation.primary, platform="openshift")
     found = rendered(datacenter, federation)
     assert found["global"]["openshift"] == {"enabled": True}
-    assert not list(keys.find_unknown_keys(found, version))
+    assert not list(value_checks.find_unknown_keys(found, version))
     own = replace(datacenter, values={"global": {"openshift": {"enabled": False}}})
     assert rendered(own, federation)["global"]["openshift"] == {"enabled": False}
     assert "openshift" not in rendered(federation.primary, federation)["global"]

@@ -10,8 +10,8 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.mesh.federation import runner
-from meshkit.mesh.federation.charts.official import pod_webhook, webhook
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.charts.official import pod_webhook
+from meshkit.mesh.federation.steps import trust_step
 
 OTHER = {"name": "mutate-mesh.consul.hashicorp.com", "failurePolicy": "Fail"}
 OLD = {"aks": "v1.27.16-eks-1", "eks": "v1.28.0"}
@@ -19,7 +19,7 @@ OLD = {"aks": "v1.27.16-eks-1", "eks": "v1.28.0"}
 
 def create_webhooks(namespace="consul"):
     pods = {"name": pod_webhook.NAME, "clientConfig": {"caBundle": "Y2E=", "service": {"namespace": namespace}}}
-    return {"kind": pod_webhook.KIND, "metadata": {"name": webhook.WEBHOOKS.name}, "webhooks": [OTHER, pods]}
+    return {"kind": pod_webhook.KIND, "metadata": {"name": pod_webhook.WEBHOOKS.name}, "webhooks": [OTHER, pods]}
 
 
 @pytest.fixture
@@ -30,34 +30,34 @@ def clusters():
 
 
 def test_step_adds_conditions_and_keeps_other_fields(clusters):
-    trust.act(clusters.context())
+    trust_step.act(clusters.context())
     clusters.clusters["eks"].put(create_webhooks())
     (result,) = runner.run(clusters.context(), runner.STEPS[:1])
     assert [change.datacenter for change in result.changes] == ["eks"]
     expected = create_webhooks()["webhooks"][1] | {"matchConditions": pod_webhook.create_conditions({})}
-    assert clusters.clusters["eks"].get(webhook.WEBHOOKS)["webhooks"] == [OTHER, expected]
-    assert webhook.plan(clusters.context()) == ()
+    assert clusters.clusters["eks"].get(pod_webhook.WEBHOOKS)["webhooks"] == [OTHER, expected]
+    assert pod_webhook.plan(clusters.context()) == ()
 
 
 def test_webhook_of_other_installation_is_not_changed(clusters):
     clusters.clusters["aks"].put(create_webhooks())
-    assert webhook.plan(clusters.context()) == ()
-    trust.create_credentials(clusters.context())
-    assert webhook.plan(clusters.context()) == (), "the cluster has no marker"
-    trust.act(clusters.context())
+    assert pod_webhook.plan(clusters.context()) == ()
+    trust_step.create_credentials(clusters.context())
+    assert pod_webhook.plan(clusters.context()) == (), "the cluster has no marker"
+    trust_step.act(clusters.context())
     clusters.clusters["aks"].put(create_webhooks("other"))
-    assert webhook.plan(clusters.context()) == ()
+    assert pod_webhook.plan(clusters.context()) == ()
 
 
 def test_new_cluster_without_conditions_is_refused(clusters):
-    (problem,) = webhook.check_versions(clusters.context(), OLD)
+    (problem,) = pod_webhook.check_versions(clusters.context(), OLD)
     assert problem.message.startswith("aks: with Kubernetes v1.27.16-eks-1, the cluster can't create any pod")
     assert problem.hint.endswith("--chart light")
 
 
 def test_existing_cluster_without_conditions_gets_warning(clusters):
     clusters.control()
-    assert list(webhook.check_versions(clusters.context(), OLD)) == []
+    assert list(pod_webhook.check_versions(clusters.context(), OLD)) == []
     assert [event.scope for event in clusters.events if isinstance(event, Note)] == ["aks"]
 
 
@@ -65,7 +65,7 @@ def test_own_selector_allows_old_cluster(clusters):
     values = {"connectInject": {"namespaceSelector": "matchLabels: {mesh: 'true'}"}}
     datacenters = tuple(replace(dc, values=values) for dc in clusters.federation.datacenters)
     clusters.federation = replace(clusters.federation, datacenters=datacenters)
-    assert list(webhook.check_versions(clusters.context(), OLD)) == []
+    assert list(pod_webhook.check_versions(clusters.context(), OLD)) == []
 
 
 def test_chart_that_ignores_conditions_is_refused():

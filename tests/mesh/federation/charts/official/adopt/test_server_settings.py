@@ -10,7 +10,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from mesh.federation.charts.official.adopt.test_validation import AKS, EKS, with_values
-from meshkit.mesh.federation.charts.official.adopt import server_settings, take_over, validation
+from meshkit.mesh.federation.charts.official.adopt import adoption_checks, adoption_import, existing_consul
 
 JSON = '{"primary_datacenter": "aks", "encrypt": "secret"}'
 
@@ -18,9 +18,9 @@ JSON = '{"primary_datacenter": "aks", "encrypt": "secret"}'
 @pytest.mark.parametrize("text", [JSON, f'"{JSON}"', '{"acl_datacenter": "AKS"}'])
 def test_primary_in_extra_config_stays_primary(text: str) -> None:
     found = [with_values(server={"extraConfig": text})(EKS), AKS]
-    assert take_over.choose_primary(found, "") == "aks"
-    assert list(validation.find_problems(found, "aks")) == []
-    assert [problem.hint for problem in validation.find_problems(found, "eks")] == ["use --primary aks"]
+    assert adoption_import.choose_primary(found, "") == "aks"
+    assert list(adoption_checks.find_problems(found, "aks")) == []
+    assert [problem.hint for problem in adoption_checks.find_problems(found, "eks")] == ["use --primary aks"]
 
 
 def test_primary_that_names_itself_is_no_secondary() -> None:
@@ -29,7 +29,7 @@ def test_primary_that_names_itself_is_no_secondary() -> None:
 
 @pytest.mark.parametrize("given", [{"federation": {"enabled": True}}, {"acls": {"createReplicationToken": True}}])
 def test_prepared_primary_is_preferred(given: dict[str, Any]) -> None:
-    assert take_over.choose_primary([EKS, with_values(**{"global": given})(AKS)], "") == "aks"
+    assert adoption_import.choose_primary([EKS, with_values(**{"global": given})(AKS)], "") == "aks"
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_primary_is_read_from_loaded_files(world: FakeFederation, volume: dict[s
     world.clusters["eks"].put({"kind": "ConfigMap", "metadata": metadata, "data": {"a.hcl": hcl}})
     values = {"server": {"extraVolumes": [{"name": "theirs", **volume}]}}
 
-    volumes = server_settings.read_volumes(world.context().kube["eks"], "default", values)
+    volumes = existing_consul.read_volumes(world.context().kube["eks"], "default", values)
 
     assert replace(EKS, volumes=volumes).primary_datacenter == primary
     assert "encrypt" not in str(volumes)
@@ -59,13 +59,13 @@ def test_template_in_extra_config_is_replaced_by_its_result(world: FakeFederatio
     metadata = {"name": "consul-server-tmp-extra-config", "namespace": "default"}
     world.clusters["eks"].put({"kind": "ConfigMap", "metadata": metadata, "data": {"extra-from-values.json": JSON}})
     values = {"server": {"extraConfig": "{{ toJson .Values.ours }}"}}
-    found = server_settings.render_extra_config(world.context().kube["eks"], "default", "consul", values)
+    found = existing_consul.render_extra_config(world.context().kube["eks"], "default", "consul", values)
     assert found == {"server": {"extraConfig": JSON}}
 
 
 def test_volume_that_would_keep_a_second_primary_is_refused() -> None:
     found = [AKS, replace(EKS, volumes={"theirs": {"primary_datacenter": "eks"}})]
-    (problem,) = validation.find_problems(found, "aks")
+    (problem,) = adoption_checks.find_problems(found, "aks")
     assert "volume theirs makes eks a primary" in problem.text
 
 
@@ -81,12 +81,12 @@ def test_volume_that_would_keep_a_second_primary_is_refused() -> None:
     ],
 )
 def test_setting_that_meshkit_cant_keep_is_refused(given: dict[str, Any], text: str) -> None:
-    (problem,) = validation.find_problems([AKS, with_values(**given)(EKS)], "aks")
+    (problem,) = adoption_checks.find_problems([AKS, with_values(**given)(EKS)], "aks")
     assert text in problem.text
 
 
 def test_plan_lists_leftover_values() -> None:
     found = [with_values(controller={"enabled": True})(AKS), EKS]
-    federation = take_over.create_federation(found, "mesh", "aks", take_over.ChartOptions())
+    federation = adoption_import.create_federation(found, "mesh", "aks", adoption_import.ChartOptions())
     assert "controller" not in federation.primary.values
-    assert "aks: meshkit removes controller from" in "\n".join(take_over.list_consequences(found, federation))
+    assert "aks: meshkit removes controller from" in "\n".join(adoption_import.list_consequences(found, federation))

@@ -11,9 +11,9 @@ from fakes.federation import FakeFederation
 from fakes.installations import Made, install, secret, values
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation.charts.official.adopt import installation, take_over, validation
-from meshkit.mesh.federation.charts.official.adopt.installation import Installation
-from meshkit.mesh.federation.charts.official.adopt.take_over import ChartOptions
+from meshkit.mesh.federation.charts.official.adopt import adoption_checks, adoption_import, existing_consul
+from meshkit.mesh.federation.charts.official.adopt.adoption_import import ChartOptions
+from meshkit.mesh.federation.charts.official.adopt.existing_consul import Installation
 from meshkit.mesh.federation.datacenter_values import consul_values
 
 
@@ -27,7 +27,9 @@ def world() -> FakeFederation:
 
 
 def find_all(world: FakeFederation) -> tuple[Installation, ...]:
-    return tuple(installation.find_installation(world.clusters[name], world.wan.helms[name]) for name in ("aks", "eks"))
+    return tuple(
+        existing_consul.find_installation(world.clusters[name], world.wan.helms[name]) for name in ("aks", "eks")
+    )
 
 
 def test_find_installation_reads_chart_and_secrets(world: FakeFederation) -> None:
@@ -38,7 +40,7 @@ def test_find_installation_reads_chart_and_secrets(world: FakeFederation) -> Non
     assert aks.secrets.key_from == "secret consul-ca-key"
     assert eks.secrets.key is None
     assert aks.secrets.gossip == eks.secrets.gossip is not None
-    assert list(validation.find_problems((aks, eks), "aks")) == []
+    assert list(adoption_checks.find_problems((aks, eks), "aks")) == []
 
 
 @pytest.mark.parametrize(
@@ -53,7 +55,7 @@ def test_adoption_keeps_transparent_proxies_and_gateway_service(
     world: FakeFederation, theirs: dict[str, Any], *, is_transparent: bool, service: str
 ) -> None:
     found = [replace(one, values=values(one.datacenter, **theirs)) for one in find_all(world)]
-    federation = take_over.create_federation(found, "mesh", "aks", ChartOptions())
+    federation = adoption_import.create_federation(found, "mesh", "aks", ChartOptions())
     after = consul_values(federation, federation.primary, {"aks": "203.0.113.1"})
     assert after["connectInject"]["transparentProxy"]["defaultEnabled"] is is_transparent
     assert after["meshGateway"]["service"]["type"] == service
@@ -78,9 +80,9 @@ def test_find_installation_reads_secrets_named_by_values(world: FakeFederation) 
     assert eks.secrets.fingerprint == theirs.authority.fingerprint
     assert (eks.secrets.gossip, eks.secrets.replication) == (theirs.gossip, theirs.bootstrap)
     assert eks.primary_datacenter == "aks"
-    assert take_over.choose_primary(find_all(world), "") == "aks"
+    assert adoption_import.choose_primary(find_all(world), "") == "aks"
     assert (
-        take_over.create_federation(find_all(world), "mesh", "aks", ChartOptions()).datacenters[1].api_server
+        adoption_import.create_federation(find_all(world), "mesh", "aks", ChartOptions()).datacenters[1].api_server
         == "https://10.0.0.1:6443"
     )
 

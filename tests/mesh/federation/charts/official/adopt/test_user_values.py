@@ -8,7 +8,7 @@ import pytest
 
 from fakes.installations import values
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.federation.charts.official.adopt.user_values import select_user_values
+from meshkit.mesh.federation.charts.official.adopt.existing_consul import select_user_values
 from meshkit.mesh.federation.datacenter_values import consul_values
 
 FEDERATION_SECRET = {

@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from fakes.installations import Made, values
 from meshkit.base.kubernetes import merge_values
 from meshkit.clusters.backends.client_protocols import InstalledChart
-from meshkit.mesh.federation.charts.official.adopt import installation, validation
-from meshkit.mesh.federation.charts.official.adopt.installation import ClusterSecrets, Installation
+from meshkit.mesh.federation.charts.official.adopt import adoption_checks, existing_consul
+from meshkit.mesh.federation.charts.official.adopt.existing_consul import ClusterSecrets, Installation
 from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey
 
@@ -57,8 +57,8 @@ def rsa_key() -> PrivateKey:
 
 
 def test_valid_installations_have_no_problems() -> None:
-    assert list(validation.find_problems((AKS, EKS), "aks")) == []
-    assert [row.fact for row in installation.create_rows((AKS, EKS)) if row.differs] == []
+    assert list(adoption_checks.find_problems((AKS, EKS), "aks")) == []
+    assert [row.fact for row in existing_consul.create_rows((AKS, EKS)) if row.differs] == []
 
 
 REASONS = {
@@ -136,7 +136,7 @@ FIXES = {
 def test_problem_names_cluster_and_fix(reason: str) -> None:
     change, says = REASONS[reason]
     clusters, fix = FIXES[reason]
-    found = validation.find_problems((AKS, change(EKS)), "aks")
+    found = adoption_checks.find_problems((AKS, change(EKS)), "aks")
     (problem,) = (each for each in found if says in each.message)
     assert problem.message.startswith(f"{clusters}: ")
     assert fix in problem.hint
@@ -155,24 +155,27 @@ def test_problem_names_cluster_and_fix(reason: str) -> None:
     ],
 )
 def test_primary_requires_ca_key_and_management_token(change: Change, says: str) -> None:
-    found = list(validation.find_problems((change(AKS), EKS), "aks"))
+    found = list(adoption_checks.find_problems((change(AKS), EKS), "aks"))
     assert [says in problem.message for problem in found] == [True]
 
 
 def test_primary_of_existing_federation_is_kept() -> None:
     follows = with_values(**{"global": {"federation": {"enabled": True, "primaryDatacenter": "aks"}}})(EKS)
-    assert list(validation.find_problems((AKS, follows), "aks")) == []
-    (problem, *_) = validation.find_problems((AKS, follows), "eks")
+    assert list(adoption_checks.find_problems((AKS, follows), "aks")) == []
+    (problem, *_) = adoption_checks.find_problems((AKS, follows), "eks")
     assert "--primary aks" in problem.hint
 
 
 def test_table_contains_no_secrets() -> None:
-    shown = str(installation.create_rows((AKS, EKS)))
+    shown = str(existing_consul.create_rows((AKS, EKS)))
     secrets = [MADE.gossip.reveal(), MADE.bootstrap.reveal(), *MADE.key_pem.splitlines()[1:3]]
     assert not [secret for secret in secrets if secret in shown or secret[:12] in shown]
-    assert installation.create_digest(MADE.gossip) in shown
+    assert existing_consul.create_digest(MADE.gossip) in shown
 
 
 def test_table_marks_differences() -> None:
     other = replace(EKS, values=values("aks"), secrets=replace(EKS.secrets, gossip=OTHER.gossip))
-    assert [row.fact for row in installation.create_rows((AKS, other)) if row.differs] == ["datacenter", "gossip key"]
+    assert [row.fact for row in existing_consul.create_rows((AKS, other)) if row.differs] == [
+        "datacenter",
+        "gossip key",
+    ]

@@ -1,1 +1,0 @@
-"""Create and read backups of a federation."""

@@ -1,1 +1,0 @@
-"""Render a federation as files that Argo CD, Flux or Terraform can install."""

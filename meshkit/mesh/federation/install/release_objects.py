@@ -1,0 +1,137 @@
+"""Find the objects that a release has lost, or that it would lose in an upgrade. Helm reports neither.
+
+A release counts as deployed even if its objects were deleted or its workloads stopped. For its own charts,
+meshkit finds these objects and restores them. An upgrade of the Consul chart can delete data, such as a CRD that the
+chart no longer has. The user must approve that first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.changes import Change, Deletion
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
+from meshkit.clusters.protected_objects import ProtectedObjects
+from meshkit.deploy import helm_releases
+from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY, KEEPER, PROBE, SERVERS
+from meshkit.mesh.federation.charts.chart_choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import mesh_releases
+
+
+def find_deleted(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
+    """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
+    return [
+        Change("create", str(ref), datacenter.name, f"deleted or stopped in Helm release {release.name}")
+        for release, missing in _examine_releases(context, datacenter, addresses)
+        for ref in missing
+    ]
+
+
+def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Change]:
+    """Yield a stopped mesh probe, and the deleted ConfigMaps that new pods need. Requests keep working after both.
+
+    Unlike ``find_deleted``, this doesn't run helm.
+    """
+    if context.federation.gitops:
+        return
+    kube = context.kube[datacenter.name]
+    namespace = datacenter.namespace
+    refs = [Ref("Deployment", PROBE, namespace), Ref("Deployment", KEEPER, namespace)]
+    federation = context.federation.with_chart_of(datacenter)
+    if helm_releases.is_packaged(get_chart(federation).source.get_path(federation)):
+        refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
+    workloads, config_maps = call_together(
+        partial(call_each, kube.get, refs), partial(kube.list_metadata, "ConfigMap", namespace)
+    )
+    if workloads[0] is None or _is_stopped(workloads[0]):
+        yield Change("create", f"Deployment {PROBE}", datacenter.name, "missing or scaled to 0")
+    needed = {name for each in workloads for name in _list_mounted_config_maps(each)}
+    for name in sorted(needed - {each["name"] for each in config_maps}):
+        yield Change("create", f"ConfigMap {name}", datacenter.name, "missing, so new pods can't start")
+
+
+def _list_mounted_config_maps(workload: Manifest | None) -> list[str]:
+    sources = [each.get("configMap") for each in get_value(workload, "spec.template.spec.volumes") or ()]
+    return [each["name"] for each in sources if each and not each.get("optional")]
+
+
+def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
+    """Upgrade each release that lacks an object to its current values."""
+    for release, missing in _examine_releases(context, datacenter, addresses):
+        if missing:
+            helm = context.helm(datacenter.name)
+            helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
+
+
+def _examine_releases(
+    context: Context, datacenter: Datacenter, addresses: Mapping[str, str]
+) -> list[tuple[ReleaseSpec, list[Ref]]]:
+    """Return each release with the missing objects that neither GitOps nor a due upgrade re-creates."""
+    if context.federation.gitops:
+        return []
+    both = (
+        mesh_releases.create_consul_spec(context, datacenter, addresses),
+        mesh_releases.create_probe_spec(context, datacenter),
+    )
+    return list(zip(both, call_each(partial(_find_missing, context, datacenter), both), strict=True))
+
+
+def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
+    if not helm_releases.is_packaged(release.chart) or helm_releases.find_change(context, datacenter, release):
+        return []
+    rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
+    refs = [
+        Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
+        for each in rendered
+        if not mesh_releases.is_hook(each) and not _is_stopped(each)
+    ]
+    found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
+    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped(item)]
+
+
+def _is_stopped(item: Manifest) -> bool:
+    return bool(get_value(item, "spec.replicas") == 0)
+
+
+def _get_kind(manifest: Manifest) -> str:
+    """Return the kind for a reference. The charts' other kinds, such as PodMonitor, have regular plurals."""
+    kind: str = manifest["kind"]
+    group, _, version = manifest["apiVersion"].rpartition("/")
+    return kind if kind in KINDS else f"{kind.lower()}s.{version}.{group}"
+
+
+def list_dropped(context: Context) -> list[Deletion]:
+    """Return what the upgrade to the context's desired state deletes.
+
+    Skip clusters with errors, which the command's steps report. No deletion is allowed in these clusters.
+    """
+    chart = get_chart(context.federation)
+    if not chart.has_crds or context.federation.gitops:
+        return []
+    known, _ = context.try_each(lambda dc: mesh_releases.get_gateway_address(context, dc))
+    addresses = {dc.name: known.get(dc.name) or PLACEHOLDER_ADDRESS for dc in context.clusters}
+
+    def find(dc: Datacenter) -> list[Deletion]:
+        protected = ProtectedObjects(dc.name, context.kube[dc.name])
+        removable = protected.list_removable(CONSUL_RELEASE, dc.namespace)
+        if not removable:
+            return []
+        helm = context.helm(dc.name)
+        chart.source.download(context, dc)
+        wanted = mesh_releases.create_consul_spec(context, dc, addresses)
+        change = mesh_releases.find_change(context, dc, wanted)
+        if change is None or change.action == "create":
+            return []
+        rendered = helm.template(wanted.name, dc.namespace, wanted.chart, wanted.values)
+        return protected.find_for_upgrade(CONSUL_RELEASE, removable, rendered)
+
+    found, _ = context.try_each(find, [dc for dc in context.clusters if dc.name in known])
+    return [each for listed in found.values() for each in listed]

@@ -1,1 +1,0 @@
-"""Restore Consul's data from a backup."""

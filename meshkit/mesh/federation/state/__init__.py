@@ -1,1 +1,0 @@
-"""Store a federation's state on this machine."""
