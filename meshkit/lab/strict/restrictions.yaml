@@ -1,4 +1,4 @@
-# The restrictions of "meshkit lab up --strict". docs/reference/lab.md describes them for users.
+# The restrictions of "meshkit lab up --strict". docs/guides/lab.md summarizes them for users.
 #
 # "validating" and "mutating" are the specs of admission policies, and "binding" has more fields for their bindings.
 # "settings" has the values of restrictions that other parts of the cluster enforce.

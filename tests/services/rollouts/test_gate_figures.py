@@ -13,7 +13,7 @@ from hypothesis import settings
 
 from services.rollouts.gate_simulation import Behavior, run_switch, run_waves
 
-GUIDE = Path(__file__).parents[3] / "docs/reference/gates.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/gated-rollouts.md"
 TABLES = Path(__file__).parents[2] / "golden/gate-figures.txt"
 SEEDS = 200
 QUICK_SEEDS = 3
