@@ -55,7 +55,7 @@ _MODULES = {
     "probes.outages.outage_records": "Outage",
     "probes.probe_report": "ProbeReport",
     "diagnosis.connectivity.connectivity_results": "ConnectivityReport",
-    "diagnosis.trace.engine.result": "Diagnosis",
+    "diagnosis.trace.engine.trace_result": "Diagnosis",
 }
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from meshkit.base.model.federation_state import Candidate, FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
-    from meshkit.diagnosis.trace.engine.result import Diagnosis
+    from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
     from meshkit.probes.blackbox.blackbox_import import ProbeImport

@@ -23,13 +23,12 @@ from meshkit.base.config.schema_base import SchemaModel
 from meshkit.base.errors import PAGES as ERRORS
 from meshkit.cli.app import app
 from meshkit.diagnosis.health.health_evaluator import CHECKS
-from meshkit.diagnosis.trace.common.consul_values import Rule
-from meshkit.diagnosis.trace.engine.cause import PAGE_NAMES, Cause, fill_placeholders
-from meshkit.diagnosis.trace.engine.families import FAMILIES
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
+from meshkit.diagnosis.trace.engine.cause import FAMILIES, PAGE_NAMES, Cause, fill_placeholders
 from meshkit.diagnosis.trace.engine.hops import DESCRIPTIONS, PLAIN_HOPS
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.consul.capabilities import CAPABILITIES

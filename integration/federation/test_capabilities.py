@@ -9,7 +9,7 @@ from lab_clusters import CONSUL_VERSION, ENVOY_VERSION_CHECK
 from meshkit.base.errors import UnreachableError
 from meshkit.base.events import ignore
 from meshkit.base.model.exposure import Place
-from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
+from meshkit.diagnosis.trace.exposed.collect.exposure_survey import read_routes
 from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.federation.state_directory import State

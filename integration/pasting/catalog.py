@@ -22,9 +22,9 @@ from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.engine.cause import Cause
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
-from meshkit.diagnosis.trace.mesh.collect.gather import Trace
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
+from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import MESH_PATH
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.checks.health_check import fill_fix
 from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE, probe_service
 from meshkit.mesh.federation import consul_connections

@@ -14,7 +14,7 @@ from plain.world import HERE, SPACE, wait
 from fakes.random_policies import APPS, PORTS, create_spec
 from meshkit.base.kubernetes import get_name
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.diagnosis.trace.plain.policies import Flow, Party, decide
+from meshkit.diagnosis.trace.plain.network_policies import Flow, Party, decide
 
 pytestmark = pytest.mark.lab
 CONNECT = """

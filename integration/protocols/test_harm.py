@@ -15,8 +15,8 @@ from protocols.servers import USER, try_client
 from protocols.test_exchanges import interrupt
 
 from fakes.servers import CertificateFiles
-from meshkit.diagnosis.trace.exposed.collect.connections import PROGRAM
-from meshkit.diagnosis.trace.mesh.collect.servers import ask
+from meshkit.diagnosis.trace.exposed.collect.proxy_connections import PROGRAM
+from meshkit.diagnosis.trace.mesh.collect.tagged_request import ask_server
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.grpc import GrpcTarget
@@ -63,7 +63,7 @@ def connect_as_trace(port):
 
 def ask_as_mesh_trace(port, protocol):
     kube = SimpleNamespace(forward=lambda *_: nullcontext(port))
-    return ask(kube, SimpleNamespace(name="web", namespace="shop"), port, "tag", protocol)
+    return ask_server(kube, SimpleNamespace(name="web", namespace="shop"), port, "tag", protocol)
 
 
 @pytest.fixture(scope="module")

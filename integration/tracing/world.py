@@ -18,8 +18,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.protocols import http1_parser
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.mesh.collect.gather import Trace
-from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
+from meshkit.diagnosis.trace.follow_ups.sidecar_follow_ups import conclude
+from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
 from meshkit.lab import cluster_registry, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until

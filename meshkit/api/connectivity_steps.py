@@ -14,8 +14,8 @@ from functools import partial
 from http import HTTPStatus
 
 from meshkit.api import exposing, exposure_probes, probe_runs
-from meshkit.api.traces import federated
-from meshkit.api.traces.options import parse_options
+from meshkit.api.traces import federated_traces
+from meshkit.api.traces.trace_options import parse_options
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import ExposeRequest, Exposure, Place
@@ -26,8 +26,8 @@ from meshkit.diagnosis.connectivity.connectivity_results import Outcome
 from meshkit.diagnosis.connectivity.pod import download_program
 from meshkit.diagnosis.connectivity.pod.download_program import DOWNLOAD_MIB
 from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE
-from meshkit.diagnosis.trace.arguments.readings import parse_arguments
-from meshkit.diagnosis.trace.exposed.collect import ports
+from meshkit.diagnosis.trace.exposed.collect import exposed_ports
+from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import user_intentions
 from meshkit.mesh.federation.context import Context
@@ -211,7 +211,9 @@ def _download(direction: Direction) -> Outcome:
 
 def _trace(direction: Direction) -> Outcome:
     ends = parse_arguments(str(direction.caller), direction.target).get_exposed()
-    found = federated.trace_exposure(direction.context, ports.find_paths(direction.context, *ends), parse_options())
+    found = federated_traces.trace_exposure(
+        direction.context, exposed_ports.find_paths(direction.context, *ends), parse_options()
+    )
     outcome = Outcome(TRACE_VERDICTS[found.verdict], found.verdict, evidence=trace_output.as_json(found))
     if cause := found.cause:
         return replace(outcome, detail=f"{found.verdict} at {cause.hop}: {cause.text}", hint=cause.fix, code=cause.code)

@@ -15,10 +15,10 @@ from meshkit.base.model.exposure import Exposure
 from meshkit.base.model.federation_state import ListedProblem
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.diagnosis.health.health_evaluator import evaluate_exposures
-from meshkit.diagnosis.trace.exposed import summary
-from meshkit.diagnosis.trace.exposed.collect.survey import read_paths
-from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.exposed.summary import BROKEN
+from meshkit.diagnosis.trace.exposed import exposed_findings
+from meshkit.diagnosis.trace.exposed.collect.exposure_survey import read_paths
+from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence
+from meshkit.diagnosis.trace.exposed.exposed_findings import BROKEN
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import export_reader
 from meshkit.services.expose import isolation_outcomes, proxy_status, traffic_rules
@@ -68,7 +68,7 @@ def _is_hidden(paths: Paths) -> bool:
 
 def _list_problems(paths: Paths) -> tuple[ListedProblem, ...]:
     """Return the problems, with only the first missing permission."""
-    found = summary.summarize(paths)
+    found = exposed_findings.summarize(paths)
     denied = [name for name, why in found.unavailable.items() if denials.is_denial(why)]
     unavailable = {name: why for name, why in found.unavailable.items() if name not in denied[1:]}
     return evaluate_exposures(replace(found, unavailable=unavailable))
@@ -144,7 +144,7 @@ def _read_states(exposure: Exposure, paths: Paths) -> dict[str, str]:
     statuses = {side.place: side.serving for each in paths for side in (each.source, each.destination)}
     states = proxy_status.get_states(exposure, statuses)
     for name, state in states.items():
-        found = summary.summarize([each for each in paths if each.path.server.datacenter == name])
+        found = exposed_findings.summarize([each for each in paths if each.path.server.datacenter == name])
         if found.broken and state in (READY, "unknown"):
             states[name] = BROKEN
         elif found.unavailable and state == READY:

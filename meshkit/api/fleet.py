@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from meshkit.api.release_access import ReleaseChoice
     from meshkit.base.model.federation_state import FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
-    from meshkit.diagnosis.trace.engine.result import Diagnosis
-    from meshkit.diagnosis.trace.plain.arguments import Via
+    from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+    from meshkit.diagnosis.trace.plain.plain_arguments import Via
     from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport
     from meshkit.probes.blackbox.blackbox_import import ProbeImport
@@ -419,7 +419,7 @@ class Fleet:
         ``headers`` is a mapping, or texts as for ``--header``.
         """
         from meshkit.api.traces import tracers
-        from meshkit.api.traces.options import parse_options
+        from meshkit.api.traces.trace_options import parse_options
         from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
         with self._attend() as caller:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.clusters.procedures import Step
     from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
-    from meshkit.diagnosis.trace.engine.result import Diagnosis
+    from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
     from meshkit.mesh.federation.context import Context
     from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
@@ -90,15 +90,15 @@ class Mesh:
 
         ``headers`` is a mapping, or texts as for ``--header``.
         """
-        from meshkit.api.traces import federated, tracers
-        from meshkit.api.traces.options import parse_options
-        from meshkit.diagnosis.trace.arguments.readings import parse_arguments
+        from meshkit.api.traces import federated_traces, tracers
+        from meshkit.api.traces.trace_options import parse_options
+        from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 
         options = parse_options(path=path, headers=headers)
         arguments = parse_arguments(source, destination)
         arguments.check_federated()
         with self._read(partial=True) as (caller, context):
-            return tracers.trace(caller, federated.resolve(context, arguments), options, by_name=by_name)
+            return tracers.trace(caller, federated_traces.resolve(context, arguments), options, by_name=by_name)
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""

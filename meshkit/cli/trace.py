@@ -18,8 +18,8 @@ from meshkit.cli.command_classes import App, Command
 from meshkit.cli.shared_options import ExistingFederation, Yes
 
 if TYPE_CHECKING:
-    from meshkit.diagnosis.trace.engine.result import Diagnosis
-    from meshkit.diagnosis.trace.plain.arguments import TraceOptions
+    from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+    from meshkit.diagnosis.trace.plain.plain_arguments import TraceOptions
 
 app = App()
 
@@ -135,7 +135,7 @@ class PlainOptions:
 
     def parse(self, path: str, headers: list[str]) -> TraceOptions:
         """Return the options of the trace, or raise UsageError."""
-        from meshkit.api.traces.options import parse_options
+        from meshkit.api.traces.trace_options import parse_options
 
         return parse_options(
             path=path,

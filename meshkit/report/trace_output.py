@@ -12,7 +12,7 @@ from dataclasses import asdict
 from typing import Any
 
 from meshkit.diagnosis.trace.engine.cause import Finding
-from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, HopResult
 from meshkit.diagnosis.trace.issues import DoctorReport, Issue
 from meshkit.report.formatting import count, format_duration
 

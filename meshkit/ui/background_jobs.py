@@ -13,9 +13,9 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.health.federation_issues import create_route
-from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.mesh.collect.gather import Trace
-from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+from meshkit.diagnosis.trace.follow_ups.sidecar_follow_ups import conclude
+from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import user_intentions
 from meshkit.mesh.federation.context import Context, find_datacenter

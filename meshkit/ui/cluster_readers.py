@@ -21,8 +21,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
-from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.diagnosis.trace.exposed.collect.exposure_survey import examine_exposures
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader, scheduled_results

@@ -27,7 +27,7 @@ from meshkit.diagnosis.health import health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.health.health_observation import Unreadable
 from meshkit.diagnosis.health.path_results import WORKING, AgentResults, Path, State
-from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
+from meshkit.diagnosis.trace.exposed.exposed_findings import BROKEN, ExposureSummary
 from meshkit.mesh.checks.cluster_checks import REACHABLE
 from meshkit.mesh.federation import mesh_observation
 from meshkit.probes.nodes.node_report import NodeReport

@@ -22,8 +22,8 @@ from meshkit.clusters.concurrent_calls import MAX_CALLS, call_all
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.health import health_reader, path_results
 from meshkit.diagnosis.health.path_results import AgentResults
-from meshkit.diagnosis.trace.common import catalog
-from meshkit.diagnosis.trace.common.consul_values import Instance
+from meshkit.diagnosis.trace.common import consul_catalog
+from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import mesh_observation, user_intentions
 from meshkit.mesh.federation.context import Context
@@ -317,7 +317,7 @@ class Watcher(ClusterWatcher):
         """Return a service's sidecars by datacenter. Omit datacenters that don't respond."""
 
         def read(name: str) -> tuple[Instance, ...]:
-            return catalog.parse_instances(self._context.consul(name).health(service, name, proxies=True))
+            return consul_catalog.parse_instances(self._context.consul(name).health(service, name, proxies=True))
 
         found, errors = call_all({name: partial(read, name) for name in names}, DETAILS_S)
         denials.raise_first(errors.values())

@@ -19,7 +19,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
 from meshkit.deploy.release_status import Sighting
 from meshkit.diagnosis.health.path_results import AgentResults
-from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_records import Outage, Records

@@ -77,4 +77,4 @@ def team(create_team):
 @pytest.fixture
 def healthy_gateways(monkeypatch):
     """Let the trace between the mesh probes succeed. The fake clusters have no Envoys that could answer it."""
-    monkeypatch.setattr("meshkit.diagnosis.trace.exposed.collect.gather.Trace", lambda *_: evidence.healthy)
+    monkeypatch.setattr("meshkit.diagnosis.trace.exposed.collect.exposed_tracer.Trace", lambda *_: evidence.healthy)

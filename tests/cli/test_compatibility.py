@@ -18,8 +18,8 @@ from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UsageError
 from meshkit.cli import command_classes, completion
 from meshkit.cli.app import app
-from meshkit.diagnosis.trace.common.consul_values import Rule
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.probes.specs import probes_file
 from meshkit.report import trace_output
 

@@ -8,21 +8,21 @@ import pytest
 
 from cli import test_service_exports
 from cli.test_trace_short_forms import write_kubeconfig
-from diagnosis.trace.exposed.test_continuation import create
-from diagnosis.trace.plain.test_diagnosis import BACKEND, POD
+from diagnosis.trace.exposed.test_joined_traces import create
+from diagnosis.trace.plain.test_plain_diagnosis import BACKEND, POD
 from fakes.exports import HTTP
 from meshkit.api.traces import tracers
 from meshkit.base.model.exposure import PROXY_LABELS, SHARED_NAMESPACE
 from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
-from meshkit.diagnosis.trace.engine.result import PathService
-from meshkit.diagnosis.trace.exposed.collect import survey
-from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
-from meshkit.diagnosis.trace.plain import findings
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Leg
+from meshkit.diagnosis.trace.engine.trace_result import PathService
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey
+from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH
+from meshkit.diagnosis.trace.plain import plain_findings
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Leg
 from meshkit.services.exports import export_reader
 from meshkit.services.expose.pod.proxy_names import PROXY
 
@@ -60,7 +60,7 @@ def detect_all(kind):
 @pytest.mark.usefixtures("on")
 def test_no_fix_of_an_export_has_a_generated_name(world):
     context = export_reader.add_exports(replace(world.context(), federation=world.state.identity().federation))
-    evidence = next(each for each in survey.read_paths(context) if each.path.exposure.service == "backend")
+    evidence = next(each for each in exposure_survey.read_paths(context) if each.path.exposure.service == "backend")
     exposure = evidence.path.exposure
     assert all(map(GENERATED.search, (exposure.name, exposure.import_name, str(evidence.path.port.proxy_port))))
     named = [each.code for each in detect_all(EXPOSED_PATH).find(evidence) if GENERATED.search(each.fix)]
@@ -70,9 +70,9 @@ def test_no_fix_of_an_export_has_a_generated_name(world):
 def test_no_fix_of_a_plain_trace_names_the_generated_service(monkeypatch):
     service = {"spec": {"selector": PROXY_LABELS}}
     backend = replace(BACKEND, namespace=SHARED_NAMESPACE, name="web-shop-0123abcd", service=service)
-    monkeypatch.setattr(findings, "PLAIN_PATH", detect_all(findings.PLAIN_PATH))
-    found = findings.find_causes(PlainEvidence("path", "eks", POD, Target(f"web.{ZONE}", 80), first=Leg(backend)))
-    assert len(found) == len(findings.PLAIN_CAUSES)
+    monkeypatch.setattr(plain_findings, "PLAIN_PATH", detect_all(plain_findings.PLAIN_PATH))
+    found = plain_findings.find_causes(PlainEvidence("path", "eks", POD, Target(f"web.{ZONE}", 80), first=Leg(backend)))
+    assert len(found) == len(plain_findings.PLAIN_CAUSES)
     assert [each.code for each in found if GENERATED.search(each.fix)] == []
 
 

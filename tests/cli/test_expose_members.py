@@ -16,7 +16,7 @@ from fakes.members import create_stateful_set
 from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.trace.exposed.collect import connections, gather
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import exposer_permissions
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
@@ -58,9 +58,9 @@ def db(world, meshkit, monkeypatch):
     runner.run(world.context())
     made = Database(world, meshkit)
     made.put()
-    monkeypatch.setattr(connections, "connect", made.connect)
-    monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)
-    monkeypatch.setattr(gather, "Trace", lambda *_: lambda: made.mesh)
+    monkeypatch.setattr(proxy_connections, "connect", made.connect)
+    monkeypatch.setattr(proxy_connections, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(exposed_tracer, "Trace", lambda *_: lambda: made.mesh)
     return made
 
 

@@ -11,7 +11,7 @@ from cli import test_trace_exposures
 from cli.test_verdict import FLOW, KEY, SERVICE, read_page, read_verdicts
 from fakes.exports import HTTP, FakeExports
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import MEMORY, REFUSED
@@ -40,8 +40,8 @@ def list_exposures(shop):
 
 def add_unready_proxy(monkeypatch, status, age_s=60):
     """Add the pod ``bad`` to the calling proxies. Without a status, its Envoy is silent."""
-    read_objects = namespaces._read_objects
-    read_status = namespaces._read_status
+    read_objects = namespace_proxies._read_objects
+    read_status = namespace_proxies._read_status
 
     def add_pod(*arguments):
         side = read_objects(*arguments)
@@ -57,8 +57,8 @@ def add_unready_proxy(monkeypatch, status, age_s=60):
             raise proxy_status.SilentEnvoyError("Envoy doesn't respond")
         return read_status(context, place, proxy_status.list_pods(context, place)[0]) | status
 
-    monkeypatch.setattr(namespaces, "_read_objects", add_pod)
-    monkeypatch.setattr(namespaces, "_read_status", answer)
+    monkeypatch.setattr(namespace_proxies, "_read_objects", add_pod)
+    monkeypatch.setattr(namespace_proxies, "_read_status", answer)
 
 
 def test_avoided_pod_is_named_with_its_failures(shop, require_warning):

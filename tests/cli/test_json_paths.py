@@ -17,8 +17,8 @@ from compatibility import surface
 from fakes import dns, evidence, installations
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.trace.common.consul_values import Rule
-from meshkit.diagnosis.trace.mesh.collect import gather
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
+from meshkit.diagnosis.trace.mesh.collect import sidecar_tracer
 
 Meshkit = Callable[..., Any]
 LIST = Path(surface.__file__).with_name("json_paths.txt")
@@ -81,7 +81,7 @@ def test_fields_keep_their_paths(
     if command.startswith("trace"):
         rule = {"rule": Rule("deny", "frontend", "backend")}
         denied = evidence.closed(evidence.with_views(evidence.healthy(), rule, rule))
-        monkeypatch.setattr(gather.Trace, "__call__", lambda _: denied)
+        monkeypatch.setattr(sidecar_tracer.Trace, "__call__", lambda _: denied)
     if command == "status":
         # Without a problem, the output lacks the fields of problems.
         world.clusters["eks"].remove(Ref("Secret", "meshkit-gossip", "consul"))

@@ -8,10 +8,10 @@ import pytest
 from cli import test_trace_exposures
 from cli.test_verdict import KEY
 from fakes import evidence
-from meshkit.api.traces import federated
+from meshkit.api.traces import federated_traces
 from meshkit.base.errors import ForbiddenError
-from meshkit.diagnosis.trace.common.evidence import DataSource
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose as diagnose_sidecars
+from meshkit.diagnosis.trace.common.shared_evidence import DataSource
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose as diagnose_sidecars
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import Record, RecordedRequest
 
@@ -75,8 +75,8 @@ def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypat
     lost = evidence.with_destination(evidence.closed(evidence.healthy()), sidecar=None, gateway=None)
     lost = replace(lost, measurements={}, unavailable=denied)
     blaming = replace(diagnose_sidecars(lost), verdict="broken", first_broken="destination sidecar")
-    monkeypatch.setattr(federated.gather, "Trace", lambda *_, **__: lambda: lost)
-    monkeypatch.setattr(federated.mesh_follow_ups, "conclude", lambda *_: blaming)
+    monkeypatch.setattr(federated_traces.gather, "Trace", lambda *_, **__: lambda: lost)
+    monkeypatch.setattr(federated_traces.mesh_follow_ups, "conclude", lambda *_: blaming)
 
     error = shop.run("trace aks/mesh-probe-aks eks/mesh-probe-eks", code=1).err
 

@@ -12,9 +12,9 @@ import pytest
 from fakes import evidence as seen
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
-from meshkit.diagnosis.trace.common.consul_values import Rule
-from meshkit.diagnosis.trace.mesh.collect import gather
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
+from meshkit.diagnosis.trace.mesh.collect import sidecar_tracer
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
@@ -34,7 +34,7 @@ def evidence(monkeypatch: pytest.MonkeyPatch, mesh: FakeFederation) -> list[Evid
     """Return a list with the evidence that every trace gets."""
     del mesh
     held = [seen.healthy()]
-    monkeypatch.setattr(gather.Trace, "__call__", lambda _: held[0])
+    monkeypatch.setattr(sidecar_tracer.Trace, "__call__", lambda _: held[0])
     return held
 
 

@@ -11,23 +11,23 @@ from cli.test_trace_short_forms import write_kubeconfig
 from fakes import cases_between, changes, evidence
 from fakes.cases import HEAVY
 from fakes.proxies import FakeProxies
-from meshkit.api.traces import federated, resolution, tracers
-from meshkit.api.traces.paths import SidecarPath
+from meshkit.api.traces import federated_traces, path_resolution, tracers
+from meshkit.api.traces.trace_paths import SidecarPath
 from meshkit.base.errors import UnreachableError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation_state import LostNode
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health.exposure_checks import CHECKS as EXPOSURE_CHECKS
-from meshkit.diagnosis.trace.arguments.readings import parse_arguments
-from meshkit.diagnosis.trace.common.consul_values import Rule
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
-from meshkit.diagnosis.trace.engine.result import PathService
+from meshkit.diagnosis.trace.engine.trace_result import PathService
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
-from meshkit.diagnosis.trace.exposed.collect import connections, gather, namespaces
-from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
-from meshkit.diagnosis.trace.mesh.collect import registered
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.exposed.causes.exposed_application_causes import NO_KEYS, RESET
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies, proxy_connections
+from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
+from meshkit.diagnosis.trace.mesh.collect import registered_services
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
+from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.site_configs import get_identity
@@ -78,9 +78,9 @@ def shop(world, meshkit, monkeypatch):
     runner.run(world.context())
     made = Shop(world, meshkit)
     made.run(f"{EXPOSE} --to aks/web")
-    monkeypatch.setattr(connections, "connect", made.connect)
-    monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)
-    monkeypatch.setattr(gather, "Trace", lambda *_: lambda: made.mesh)
+    monkeypatch.setattr(proxy_connections, "connect", made.connect)
+    monkeypatch.setattr(proxy_connections, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(exposed_tracer, "Trace", lambda *_: lambda: made.mesh)
     return made
 
 
@@ -124,14 +124,16 @@ def test_untested_network_limits_healthy_verdict(shop):
 def test_names_of_consul_services_keep_their_meaning(shop, world, monkeypatch):
     monkeypatch.setattr(type(world.context().consul("aks")), "services", lambda *_: {"web": [], "api": []})
     context = replace(world.context(), federation=world.state.identity().federation)
-    assert isinstance(federated.resolve(context, parse_arguments("aks/web", "eks/api")), SidecarPath)
+    assert isinstance(federated_traces.resolve(context, parse_arguments("aks/web", "eks/api")), SidecarPath)
     assert shop.trace() == ("healthy", None)
 
 
 def test_only_exposures_are_traced_through_federation(shop, monkeypatch):
     plain = []
     healthy = diagnose(evidence.healthy())
-    monkeypatch.setattr(resolution, "resolve_plain", lambda arguments, *_: plain.append(arguments.destination.text))
+    monkeypatch.setattr(
+        path_resolution, "resolve_plain", lambda arguments, *_: plain.append(arguments.destination.text)
+    )
     monkeypatch.setattr(tracers, "trace", lambda *_, **__: healthy)
     others = ["eks/shop/db:5432", "eks/other/api", "gke/shop/api", "http://api:8080/a/b", "api:8080"]
     for destination in ("eks/shop/api", "eks/shop/backend:8080", "aks/web/api", *others):
@@ -209,7 +211,9 @@ def test_lost_node_explains_request_without_result(shop, monkeypatch):
     def stall(*_):
         raise UnreachableError("port 9100 did not respond within 15 s")
 
-    monkeypatch.setattr(namespaces, "_find_lost_nodes", lambda _, name: (LostNode("aks-2"),) if name == "aks" else ())
+    monkeypatch.setattr(
+        namespace_proxies, "_find_lost_nodes", lambda _, name: (LostNode("aks-2"),) if name == "aks" else ()
+    )
     assert shop.trace() == ("degraded", "node_lost")
     monkeypatch.setattr(proxy_status, "send_request", stall)
     assert shop.trace(code=1) == ("broken", "node_lost")
@@ -285,8 +289,8 @@ def test_token_explains_failure_only_if_no_proxy_is_ready(shop, monkeypatch):
     shop.answer("source failed")
     shop.status = {"errors": {"consul": "HTTP 403 for /v1/connect/intentions/match"}}
     assert shop.trace(code=1) == ("unknown", None)
-    parse = namespaces.parse_pod
-    monkeypatch.setattr(namespaces, "parse_pod", lambda pod: replace(parse(pod), ready=False))
+    parse = namespace_proxies.parse_pod
+    monkeypatch.setattr(namespace_proxies, "parse_pod", lambda pod: replace(parse(pod), ready=False))
     assert shop.trace(code=1) == ("broken", "proxies_token_rejected")
     shop.status = {}
     assert shop.trace(code=1) == ("broken", "proxies_not_ready")
@@ -395,7 +399,7 @@ def test_proxies_are_not_checked_as_sidecars(shop, world, monkeypatch):
     context = world.context()
     shop.catalog[SERVER, True] = shop.catalog[SERVER, False]
     monkeypatch.setattr(type(context.consul("eks")), "services", lambda *_: {SERVER: []})
-    assert registered.find_issues(context, context.get_cluster("eks"))[0] == []
+    assert registered_services.find_issues(context, context.get_cluster("eks"))[0] == []
 
 
 def test_bundle_has_proxies_and_deep_check_but_no_configuration_of_envoy(shop, tmp_path):

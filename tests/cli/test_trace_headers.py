@@ -7,11 +7,11 @@ import sys
 import pytest
 
 from fakes.evidence import healthy
-from meshkit.api.traces import resolution, tracers
-from meshkit.api.traces.headers import read_headers
+from meshkit.api.traces import path_resolution, tracers
+from meshkit.api.traces.trace_options import read_headers
 from meshkit.base.redaction import redact
-from meshkit.diagnosis.trace.common.headers import MAX_BYTES
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.common.user_headers import MAX_BYTES
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 
 TRACE = ("trace", "aks/shop/web", "http://backend")
 PRIVATE = "blueberries"
@@ -19,7 +19,7 @@ PRIVATE = "blueberries"
 
 def test_headers_come_from_arguments_files_and_stdin(meshkit, monkeypatch, tmp_path):
     sent = []
-    monkeypatch.setattr(resolution, "resolve_plain", lambda *_: None)
+    monkeypatch.setattr(path_resolution, "resolve_plain", lambda *_: None)
     monkeypatch.setattr(tracers, "trace", lambda *given, **_: sent.extend(given[-1].headers) or diagnose(healthy()))
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"C:3")))
     (tmp_path / "headers").write_bytes(b"A: 1\r\n\r\nA: 2\n")

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
-from meshkit.diagnosis.trace.exposed.collect import survey
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey
 from meshkit.mesh.consul import envoy_admin
 from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, REFUSED
 
@@ -48,7 +48,7 @@ def test_closed_connection_is_never_healthy(shop):
 @pytest.mark.parametrize(("refused", "fix"), [(3, "run more mesh gateways"), (0, "in the proxies' log")])
 def test_closed_connection_leads_to_gateway_at_its_limit(shop, monkeypatch, refused, fix):
     page = json.dumps({"stats": [{"name": f"listener.{envoy_admin.OUT_OF_MEMORY}", "value": refused}]})
-    monkeypatch.setattr(survey, "read_routes", lambda *_: {})
+    monkeypatch.setattr(exposure_survey, "read_routes", lambda *_: {})
     for cluster in (shop.aks, shop.eks):
         monkeypatch.setattr(cluster.loopback, "get", lambda *_: page)
     shop.answer(CLOSED, 200)

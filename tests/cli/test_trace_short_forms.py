@@ -10,7 +10,7 @@ import pytest
 
 from fakes.plain_cluster import put_owner, put_pod, put_service
 from meshkit import Fleet
-from meshkit.diagnosis.trace.arguments.plain_forms import parse_short
+from meshkit.diagnosis.trace.trace_arguments import parse_short
 from meshkit.mesh.federation import runner, state_directory
 
 ODD = "default/api-prod:6443/kube:admin"

@@ -12,7 +12,7 @@ from meshkit import Fleet
 from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health import health_evaluator
-from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
+from meshkit.diagnosis.trace.exposed.collect.exposure_survey import examine_exposures
 from meshkit.mesh.checks.health_check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent_results import COLUMNS

@@ -53,7 +53,7 @@ DOCUMENTS = {
     "render": "cli/render.py",
     "rotate": "cli/rotate.py",
     "status": "report/status_output.py",
-    "trace": "report/trace_output.py diagnosis/trace/engine/result.py:HopResult",
+    "trace": "report/trace_output.py diagnosis/trace/engine/trace_result.py:HopResult",
     "traffic": "report/traffic_output.py",
     "upgrade": "report/upgrade_output.py",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 from fakes.changes import Change
 from fakes.evidence import FAR, healthy
-from meshkit.diagnosis.trace.common.consul_values import ChainTarget
-from meshkit.diagnosis.trace.common.evidence import Pod
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Measurement
+from meshkit.diagnosis.trace.common.consul_catalog import ChainTarget
+from meshkit.diagnosis.trace.common.shared_evidence import Pod
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Measurement
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 

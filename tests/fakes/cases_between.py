@@ -11,7 +11,7 @@ from fakes.cases import HEAVY, NO_REPLY, Case
 from fakes.clock import START
 from fakes.evidence import FAR, REFUSED, TIMEOUT
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.evidence import Measurement
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Measurement
 from meshkit.probes.reasons import MTU_BLACK_HOLE
 
 DAY_S = 86400.0

@@ -10,8 +10,7 @@ from fakes import evidence as seen
 from fakes.cases import NO_ENDPOINT, UNCONFIGURED, Case
 from fakes.changes import Change
 from fakes.evidence import FAR, NEAR
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Right, TokenCheck
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import DNS, REPLICATION, Evidence, Right, TokenCheck
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Listener, Route
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, FAR, NEAR, TIMEOUT, healthy
 from meshkit.base.errors import DeadlineError, MeshkitError
-from meshkit.diagnosis.trace.common.consul_values import Chain, Rule, Upstream
-from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.common.consul_catalog import Chain, Rule, Upstream
+from meshkit.diagnosis.trace.common.shared_evidence import DataSource
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, Measurement
 
 Change = Callable[[Evidence], Evidence]
 

@@ -8,11 +8,11 @@ from datetime import timedelta
 from typing import Any
 
 from fakes.clock import START
-from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
-from meshkit.diagnosis.trace.common.evidence import Pod
+from meshkit.diagnosis.trace.common.consul_catalog import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
+from meshkit.diagnosis.trace.common.shared_evidence import Pod
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Evidence, Measurement, PathEnd, TaggedRequest
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import ConsulView, Evidence, Measurement, PathEnd, TaggedRequest
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Proxy, ProxyCertificate
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))

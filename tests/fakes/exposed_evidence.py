@@ -3,8 +3,8 @@
 from fakes.clock import START
 from fakes.restarted_pods import create_restarted
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
-from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence, Proxies
-from meshkit.diagnosis.trace.exposed.path import ExposedPath
+from meshkit.diagnosis.trace.exposed.exposed_evidence import Application, ExposedEvidence, Proxies
+from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
 
 CALLER = Place("aks", "web")
 SERVER = Place("eks", "shop")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from fakes import evidence as seen
 from fakes.evidence import FAR, healthy
-from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.common.consul_catalog import Chain, ChainTarget
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 AKS = ChainTarget("backend", "", "aks", passing=1)

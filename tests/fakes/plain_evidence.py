@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg
-from meshkit.diagnosis.trace.plain.pod.messages import TIMEOUT, Attempt
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint, Leg
+from meshkit.diagnosis.trace.plain.pod.trace_messages import TIMEOUT, Attempt
 
 NOW = datetime(2026, 1, 5, 12, tzinfo=UTC)
 

@@ -1,6 +1,6 @@
 """Find out which ports of Consul's servers a pod reaches, with the evaluation of NetworkPolicies that trace uses."""
 
-from meshkit.diagnosis.trace.plain.policies import Flow, Party, decide
+from meshkit.diagnosis.trace.plain.network_policies import Flow, Party, decide
 from meshkit.mesh.federation import server_policy
 
 PORTS = (8300, 8301, 8302, 8501, 8502, 8503, 8600)

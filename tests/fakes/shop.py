@@ -14,8 +14,8 @@ from fakes.kube import FakeCluster
 from meshkit.clusters.backends.client_protocols import Manifest, Reply
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.collect.gather import Trace
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR

@@ -11,9 +11,9 @@ import pytest
 from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, healthy
-from meshkit.diagnosis.trace.common.consul_values import Rule
-from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.common.consul_catalog import Rule
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.report import trace_output
 from meshkit.report.html.trace_page import as_html
 from report.html.structure import Structure

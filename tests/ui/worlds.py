@@ -20,9 +20,9 @@ from meshkit.base.model.federation_state import (
     ServerState,
 )
 from meshkit.diagnosis.health.path_results import AgentResults, evaluate_paths
-from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
-from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.common.consul_catalog import Instance, Upstream
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.mesh.consul.consul_names import CA, SERVER_CERT, probe_service
 from meshkit.probes.evaluation.connection_layers import LAYERS

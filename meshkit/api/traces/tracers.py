@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from meshkit.api.traces import imported, outages, resolution
-from meshkit.api.traces.paths import ExposurePath, PlainPath, SidecarPath, TracePath
-from meshkit.api.traces.short_names import is_context
+from meshkit.api.traces import path_resolution, recent_outages
+from meshkit.api.traces.path_resolution import is_context
+from meshkit.api.traces.trace_paths import ExposurePath, PlainPath, SidecarPath, TracePath
 from meshkit.clusters import clients
-from meshkit.diagnosis.trace.arguments.readings import parse_arguments
-from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
-from meshkit.diagnosis.trace.plain.collect.pod_target import read_pod_target
-from meshkit.diagnosis.trace.plain.collect.tracer import Tracer
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+from meshkit.diagnosis.trace.exposed.collect import imported_services
+from meshkit.diagnosis.trace.plain.collect.plain_tracer import Tracer
+from meshkit.diagnosis.trace.plain.collect.service_backends import read_pod_target
+from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target, TraceOptions
+from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 
@@ -20,7 +21,7 @@ def trace_any(  # noqa: PLR0913 - the options of the command
 ) -> Diagnosis:
     """Trace through a federation if the arguments name its services or one of its exposures, and else without."""
     arguments = parse_arguments(source, destination, options.path, is_context)
-    with resolution.resolve(caller, arguments, choice, options) as path:
+    with path_resolution.resolve(caller, arguments, choice, options) as path:
         return trace(caller, path, options, by_name=by_name)
 
 
@@ -29,7 +30,7 @@ def trace_workload(
 ) -> Diagnosis:
     """Trace from a workload without searching for a federation. Only the choice's contexts and namespace count."""
     arguments = parse_arguments(source, destination, options.path, is_context)
-    return trace(caller, resolution.resolve_plain(arguments, choice.contexts, choice.namespace), options)
+    return trace(caller, path_resolution.resolve_plain(arguments, choice.contexts, choice.namespace), options)
 
 
 def trace(caller: Caller, path: TracePath, options: TraceOptions, *, by_name: bool = False) -> Diagnosis:
@@ -38,11 +39,11 @@ def trace(caller: Caller, path: TracePath, options: TraceOptions, *, by_name: bo
         case PlainPath():
             return _trace_plain(caller, path, options)
         case SidecarPath(context, ends):
-            from meshkit.api.traces.federated import trace_sidecars
+            from meshkit.api.traces.federated_traces import trace_sidecars
 
             return trace_sidecars(context, ends, options, by_name=by_name)
         case ExposurePath(context, ports):
-            from meshkit.api.traces.federated import trace_exposure
+            from meshkit.api.traces.federated_traces import trace_exposure
 
             return trace_exposure(context, ports, options)
 
@@ -58,14 +59,14 @@ def _trace_plain(caller: Caller, path: PlainPath, options: TraceOptions) -> Diag
         session=session, title=path.title, source=start, destination=end, options=options, confirm=caller.confirm
     ).run()
     address = (end.host, end.port) if isinstance(end, Target) else ("", 0)
-    near = outages.add_for_address(session, near, start.cluster, address)
-    exported = imported.find_by_name(session.kube, start, end)
-    service = exported or imported.find_on_path(session.kube, start, end, near)
-    unknown = imported.list_unknown(start, end, near) if options.via != "objects" else []
+    near = recent_outages.add_for_address(session, near, start.cluster, address)
+    exported = imported_services.find_by_name(session.kube, start, end)
+    service = exported or imported_services.find_on_path(session.kube, start, end, near)
+    unknown = imported_services.list_unknown(start, end, near) if options.via != "objects" else []
     if not service and not unknown:
         return near
 
-    from meshkit.api.traces.continuation import Continuation
+    from meshkit.api.traces.continued_traces import Continuation
 
     rest = Continuation(caller, session.kube, source=start, destination=end, options=options, is_export=bool(exported))
     return rest.follow(near, service) if service else rest.follow_lost(near, unknown)

@@ -10,8 +10,8 @@ from meshkit.base.model.exposure import NONE, SHARED_NAMESPACE, expose_controlle
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
-from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM, create_hint
-from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
+from meshkit.diagnosis.trace.exposed.collect.export_paths import EXPORT_PROBLEM, create_hint
+from meshkit.diagnosis.trace.exposed.exposed_findings import ISOLATED, NOT_ISOLATED
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.health_check import Check

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshkit.base.model.federation_state import ListedProblem
-from meshkit.diagnosis.trace.exposed.summary import NOT_ISOLATED
+from meshkit.diagnosis.trace.exposed.exposed_findings import NOT_ISOLATED
 from meshkit.services.expose.pod.health_pages import REASONS
 from meshkit.services.expose.pod.proxy_names import DRAINED, NO_PODS
 

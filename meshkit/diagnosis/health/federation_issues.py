@@ -16,20 +16,19 @@ from meshkit.diagnosis.health import exposure_checks, health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate, select_checks
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.trace import issues
-from meshkit.diagnosis.trace.common.evidence import DataSource, describe_errors
+from meshkit.diagnosis.trace.common.shared_evidence import DataSource, describe_errors
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM
-from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
-from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, follow_up_issues
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
+from meshkit.diagnosis.trace.exposed.collect.export_paths import EXPORT_PROBLEM
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
+from meshkit.diagnosis.trace.follow_ups import exposed_follow_ups, sidecar_follow_ups
+from meshkit.diagnosis.trace.follow_ups.follow_up_runner import Origins, follow_up_issues
 from meshkit.diagnosis.trace.issues import Checked, DoctorReport
-from meshkit.diagnosis.trace.mesh.causes.control_plane import VOLUME_FULL
-from meshkit.diagnosis.trace.mesh.collect import registered, tokens
-from meshkit.diagnosis.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
-from meshkit.diagnosis.trace.mesh.collect.registered import Examined
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
+from meshkit.diagnosis.trace.mesh.causes.control_plane_causes import VOLUME_FULL
+from meshkit.diagnosis.trace.mesh.collect import registered_services, token_rights
+from meshkit.diagnosis.trace.mesh.collect.registered_services import Examined
+from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import HANDSHAKES_END_S, Trace
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.mesh.checks import server_checks
 from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation.context import Context
@@ -37,7 +36,7 @@ from meshkit.mesh.federation.context import Context
 CONCURRENT_TRACES = 4
 """The maximum number of traces at the same time. Each trace uses a dozen threads and runs probes in both clusters."""
 
-TRACE_S = HANDSHAKES_END_S + tokens.TIMEOUT_S + 3.0
+TRACE_S = HANDSHAKES_END_S + token_rights.TIMEOUT_S + 3.0
 SERVICES_S = 30.0
 OBSERVATION_S = 120.0
 OBSERVATION = DataSource("meshkit check")
@@ -55,7 +54,7 @@ def examine(context: Context, observation: Observation | None = None, *, follow_
     traced, errors = call_all(traces, TRACE_S, limit=CONCURRENT_TRACES)
     diagnoses: list[Diagnosis] = [diagnosis for diagnosis, _ in traced.values()]
     calls: dict[DataSource, Callable[[], Any]] = {
-        DataSource("services", dc.name): partial(registered.find_issues, context, dc)
+        DataSource("services", dc.name): partial(registered_services.find_issues, context, dc)
         for dc in context.federation.datacenters
     }
     results, failed = call_all(calls, SERVICES_S)
@@ -90,7 +89,7 @@ def examine(context: Context, observation: Observation | None = None, *, follow_
 def _create_origins(context: Context, exposed: ExposureSummary, paths: Examined) -> Origins:
     origins = exposed_follow_ups.create_origins(context, exposed.evidence)
     for evidence, findings in paths:
-        origins |= mesh_follow_ups.create_origins(context, evidence, findings)
+        origins |= sidecar_follow_ups.create_origins(context, evidence, findings)
     return origins
 
 

@@ -27,7 +27,7 @@ from meshkit.base.model.problems import Problem
 from meshkit.diagnosis.health import exposure_checks, rollout_checks, schedule_checks
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.health.path_results import AgentResults
-from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.checks import access_checks, cluster_checks
 from meshkit.mesh.checks.federation_checks import FEDERATION_CHECKS
 from meshkit.mesh.checks.health_check import Check, create_result, fill_fix, get_verdict, join_texts

@@ -9,7 +9,7 @@ from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.deploy.outcomes import ReleaseStatus
 from meshkit.diagnosis.health.path_results import AgentResults
-from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.checks.access_checks import TestedState
 from meshkit.probes.nodes.node_report import NodeReport
 

@@ -26,7 +26,7 @@ from meshkit.deploy.release_status import Sighting
 from meshkit.diagnosis.health import path_results
 from meshkit.diagnosis.health.health_observation import Observation, Unreadable
 from meshkit.diagnosis.health.path_results import AgentResults
-from meshkit.diagnosis.trace.exposed.collect import survey
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation import drift, mesh_observation, slow_observations, state_directory
@@ -98,7 +98,7 @@ def read_federation(context: Context, *, deep: bool = False) -> Observation:
         state, refusals, exposed, workloads = call_together(
             partial(_read_state, context),
             partial(read_all_refusals, context),
-            partial(survey.examine_exposures, context, deep=deep),
+            partial(exposure_survey.examine_exposures, context, deep=deep),
             partial(_read_all_workloads, context),
         )
     datacenters = tuple(add_refusals(dc, refusals[dc.name]) for dc in state.datacenters)

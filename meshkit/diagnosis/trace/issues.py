@@ -10,7 +10,7 @@ from meshkit.base.model.federation_state import CheckResult, Verdict
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Severity
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, order
-from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 
 DENIALS = frozenset({"intention_deny", "intention_deny_wildcard", "intention_missing", "intention_permissions"})
 """Causes that are not reported as issues, because a mesh should deny requests that no intention allows."""

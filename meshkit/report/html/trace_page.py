@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshkit.diagnosis.trace.engine.cause import Finding
-from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, HopResult
 from meshkit.report.formatting import format_duration
 from meshkit.report.html.markup import Markup, badge, bullets, finding, findings, render_page, section, sign, tag
 from meshkit.report.trace_output import SIGNS, describe_verdict

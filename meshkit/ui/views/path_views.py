@@ -12,7 +12,7 @@ from statistics import median
 
 from meshkit.diagnosis.health.path_results import Path
 from meshkit.diagnosis.trace.engine.cause import Finding
-from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS

@@ -6,7 +6,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from meshkit.diagnosis.trace.common.consul_values import Instance
+from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.mesh.consul.config_entries import ANY, Intention, find_matching_intention
 from meshkit.mesh.consul.consul_names import PROBE
 from meshkit.report.formatting import NOTHING, count

@@ -9,8 +9,8 @@ import pytest
 from meshkit.base.pod import log
 from meshkit.clusters.programs import zip_archives
 from meshkit.diagnosis.capture import capture_container
-from meshkit.diagnosis.trace.exposed.collect import connections, requests
-from meshkit.diagnosis.trace.plain.collect import agent
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.expose import proxy_objects
@@ -18,10 +18,10 @@ from meshkit.services.expose import proxy_objects
 SECRET = "private-token"
 PROGRAMS = [
     AGENT,
-    agent.PROGRAM,
+    source_access.PROGRAM,
     capture_container.PROGRAM,
-    connections.PROGRAM,
-    requests.PROGRAM,
+    proxy_connections.PROGRAM,
+    exposed_tracer.PROGRAM,
     proxy_objects.PROGRAM,
     transfers.PROGRAM,
 ]

@@ -30,7 +30,7 @@ READ_RESULTS = {
     "diagnosis/trace/exposed/pod/request_program.py": "it reads all results, and the first exception ends the program",
     "probes/pod/agent_pages.py": "it reads all results, and the first exception fails the page",
     "services/expose/pod/direct_tests.py": "it reads all results, and the first exception fails the page",
-    "diagnosis/trace/plain/pod/program.py": "it reads all futures, and the first exception ends the program",
+    "diagnosis/trace/plain/pod/trace_program.py": "it reads all futures, and the first exception ends the program",
 }
 """The files that may create futures without ``threads.Pool``."""
 

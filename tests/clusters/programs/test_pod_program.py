@@ -23,8 +23,8 @@ from meshkit.base.model.exposure import Place
 from meshkit.clusters.programs import pod_program, zip_archives
 from meshkit.clusters.programs.pod_program import PACKAGE
 from meshkit.diagnosis.capture import capture_container
-from meshkit.diagnosis.trace.exposed.collect import connections, requests
-from meshkit.diagnosis.trace.plain.collect import agent
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import export_objects
@@ -33,9 +33,9 @@ from meshkit.services.expose import proxy_objects
 SMALL = [
     capture_container.PROGRAM,
     proxy_objects.PROGRAM,
-    connections.PROGRAM,
-    requests.PROGRAM,
-    agent.PROGRAM,
+    proxy_connections.PROGRAM,
+    exposed_tracer.PROGRAM,
+    source_access.PROGRAM,
     transfers.PROGRAM,
 ]
 FEDERATION = described()
@@ -148,7 +148,7 @@ def test_code_changes_pod_template_of_proxies(package, create_proxies):
 
 
 def test_threads_share_one_archive():
-    program = replace(agent.PROGRAM)
+    program = replace(source_access.PROGRAM)
     with ThreadPoolExecutor(4) as pool:
         archives = list(pool.map(lambda _: program.archive, range(4)))
 
@@ -169,7 +169,7 @@ def test_pattern_never_matches_installed_package(change):
 
 @needs_linux("the program of a pod")
 def test_loader_passes_arguments_and_rest_of_stdin():
-    program = connections.PROGRAM
+    program = proxy_connections.PROGRAM
     with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (listening, closed)]

@@ -26,7 +26,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.connectivity import scratch_namespace
-from meshkit.diagnosis.trace.plain.collect import containers as trace_containers
+from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.lab import images as lab_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.charts.official import network_test
@@ -123,7 +123,7 @@ def create_stand_in():
     kube = FakeCluster("aks")
     kube.put({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})
     session = SimpleNamespace(wait=lambda *_, **__: None)
-    with trace_containers.start_stand_in(session, kube, SOURCE_POD, IMAGE, 0):
+    with source_access.start_stand_in(session, kube, SOURCE_POD, IMAGE, 0):
         return list(list_pods(kube.every("Job")))
 
 
@@ -154,10 +154,10 @@ def create_shutdown_delay():
 BUILDERS = {
     "capture": ("diagnosis/capture/capture_container.py", create_capture),
     "trace": (
-        "diagnosis/trace/plain/collect/containers.py",
-        lambda: add_to_foreign_pod(trace_containers._create_container(SOURCE_POD, IMAGE, 1)),
+        "diagnosis/trace/plain/collect/source_access.py",
+        lambda: add_to_foreign_pod(source_access._create_container(SOURCE_POD, IMAGE, 1)),
     ),
-    "stand-in": ("diagnosis/trace/plain/collect/containers.py", create_stand_in),
+    "stand-in": ("diagnosis/trace/plain/collect/source_access.py", create_stand_in),
     "temporary agent": ("probes/plain/plain_agents.py", lambda: create_temporary_agent(net_raw=False)),
     "temporary agent for paths": ("probes/plain/plain_agents.py", lambda: create_temporary_agent(net_raw=True)),
     "node agent": ("probes/node_control/node_agents.py", create_node_agent),

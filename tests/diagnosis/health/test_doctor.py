@@ -10,9 +10,9 @@ from fakes.shop import Shop
 from meshkit.base.errors import ForbiddenError
 from meshkit.diagnosis.health.federation_issues import examine
 from meshkit.diagnosis.trace.engine.cause import Conclusion
+from meshkit.diagnosis.trace.follow_ups.sidecar_follow_ups import STEPS
 from meshkit.diagnosis.trace.issues import DoctorReport
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.follow_ups.table import STEPS
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 
 
 def examined(shop: Shop) -> DoctorReport:

@@ -10,9 +10,9 @@ from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import healthy
 from meshkit.base.model.federation_state import CheckResult, Verdict
-from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.issues import Checked, DoctorReport, Issue, from_traces, merge_issues
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 
 DOWN = {"gateway_ready": 0, "gateway": None}
 

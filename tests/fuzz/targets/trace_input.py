@@ -4,9 +4,9 @@ from contextlib import suppress
 
 from meshkit.base.errors import UsageError
 from meshkit.base.redaction import forget_all
-from meshkit.diagnosis.trace.arguments.readings import parse_arguments
-from meshkit.diagnosis.trace.common.headers import parse_headers
-from meshkit.diagnosis.trace.common.sockets import parse_sockets
+from meshkit.diagnosis.trace.common.container_readings import parse_sockets
+from meshkit.diagnosis.trace.common.user_headers import parse_headers
+from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 
 SEEDS = [
     b"https://shop.example:8443/a?b=c",

@@ -2,9 +2,9 @@
 
 import pytest
 
-from meshkit.api.traces import outages
+from meshkit.api.traces import recent_outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
 from probes.outages.simulation import START, Fault, Simulation, target
@@ -25,7 +25,7 @@ def test_only_outages_of_traced_address_count(monkeypatch, address, count):
     page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}}
     monkeypatch.setattr(agent_reader, "read_page", lambda *_: page)
 
-    found = outages.add_for_address(None, HEALTHY, "aks", address)
+    found = recent_outages.add_for_address(None, HEALTHY, "aks", address)
 
     assert (len(found.recent_outages), found.unavailable) == (count, ())
 
@@ -36,10 +36,10 @@ def test_outages_of_two_schedules_are_one_sorted_list(monkeypatch):
         faults = [Fault(at, at + 30) for at in range(first, 500, 120)]
         return Simulation([target("web")], *faults).run(600).records, ()
 
-    monkeypatch.setattr(outages, "_read", read)
-    monkeypatch.setattr(outages, "PERIOD_S", float("inf"))
+    monkeypatch.setattr(recent_outages, "_read", read)
+    monkeypatch.setattr(recent_outages, "PERIOD_S", float("inf"))
 
-    *lines, rest = outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).recent_outages
+    *lines, rest = recent_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).recent_outages
 
     assert [line.split(":")[1] for line in lines] == ["08", "07", "06"]
     assert rest.startswith("5 more")
@@ -51,7 +51,7 @@ def test_silent_agent_is_named(monkeypatch):
 
     monkeypatch.setattr(agent_reader, "read_page", fail)
 
-    found = outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
+    found = recent_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
 
     assert found.unavailable == (("recent outages in aks", "no response"),)
 
@@ -63,4 +63,4 @@ def test_unread_schedule_is_named_unless_forbidden(monkeypatch, error, count):
 
     monkeypatch.setattr(agent_reader, "read_schedule_map", fail)
 
-    assert len(outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count
+    assert len(recent_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count

@@ -11,10 +11,10 @@ from fakes import evidence as seen
 from fakes.evidence import healthy
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.support.bundle_content import Bundle, File, UnavailableItem
-from meshkit.diagnosis.trace.common.evidence import DataSource
-from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.common.shared_evidence import DataSource
+from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.issues import DoctorReport, merge_issues
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report.html.probe_page import as_html as probes_as_html
 from meshkit.report.html.trace_page import as_html as trace_as_html

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.base.model.observer_protocol import Request
-from meshkit.diagnosis.trace.mesh.settings import KINDS
+from meshkit.diagnosis.trace.mesh.path_settings import KINDS
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.common_values import FIRST_UPSTREAM_PORT
 from meshkit.services.observer.pod.page_allowlist import Allowlist, Scope

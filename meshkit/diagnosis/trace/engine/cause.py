@@ -1,4 +1,12 @@
-"""Define causes. A cause is a problem that can break a path, with its detection and its fix."""
+"""Define causes. A cause is a problem that can break a path, with its detection and its fix.
+
+A detection is a function that reads evidence and yields a ``Problem`` for each fault. ``Causes.add`` joins it with
+the texts that ``meshkit explain`` and the reference show. A fix is a template, whose placeholders the kind of path
+fills. The result is a ``Finding``, to which follow-ups can add a ``Conclusion``.
+
+The three kinds of paths have released different codes for some faults. ``FAMILIES`` groups these codes, so that a
+trace through two kinds of paths reports such a fault once.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +20,6 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.process import invocation
-from meshkit.diagnosis.trace.engine.families import FAMILIES, find_family
 from meshkit.diagnosis.trace.engine.hops import DESCRIPTIONS
 
 E = TypeVar("E")
@@ -211,3 +218,53 @@ def render_page(cause: Cause[Any], hops: Mapping[Hop, str] = DESCRIPTIONS) -> st
     if family := find_family(cause.code):
         lines.append(f"  family:   {family}: {', '.join(FAMILIES[family])}")
     return "\n".join(lines)
+
+
+FAMILIES: dict[str, tuple[str, ...]] = {
+    "slow DNS": ("consul_dns_slow", "dns_slow"),
+    "no DNS server": ("cluster_dns_down", "dns_no_endpoints"),
+    "denied egress": ("caller_egress_denied", "egress_policy_denies"),
+    "unreachable Service address": ("service_address_dead", "import_unreachable", "service_not_forwarded"),
+    "missing proxy": ("source_sidecar_missing", "sidecar_missing", "proxies_missing"),
+    "unready proxy": ("sidecar_down", "proxies_not_ready", "source_proxy_down"),
+    "hanging proxy": ("envoy_hangs", "proxies_envoy_silent"),
+    "rejected configuration": ("xds_rejected", "proxies_config_rejected"),
+    "rejected ACL token": ("proxy_token_unknown", "proxies_token_rejected"),
+    "connection limit": ("connection_limit", "proxies_connection_limit"),
+    "missing route in a gateway": ("gateway_unknown_service", "gateway_lacks_route"),
+    "packet loss": ("packet_loss", "handshakes_lost"),
+    "slow network": ("network_slow", "round_trip_slow"),
+    "dropped large packets": ("mtu_black_hole", "large_packets_dropped"),
+    "blocked port": ("gateway_port_blocked", "port_filtered"),
+    "blocked replies": ("link_cut_one_way", "replies_lost"),
+    "blocked handshakes": ("handshake_blocked", "tls_name_filtered"),
+    "expired certificate": ("leaf_expired", "proxies_certificate_expired", "tls_certificate_expired"),
+    "denied caller": (
+        "intention_deny",
+        "intention_deny_wildcard",
+        "intention_missing",
+        "exposure_denied",
+        "mesh_policy_denies",
+    ),
+    "no ready pods": ("health_critical", "application_no_pods", "destination_not_ready", "service_no_pods"),
+    "one failing pod": ("instance_unreachable", "application_pod_avoided", "endpoint_failing"),
+    "no listener": (
+        "service_not_listening",
+        "wrong_port",
+        "service_refuses",
+        "application_refuses",
+        "destination_not_listening",
+    ),
+    "listener on loopback": ("service_loopback_only", "destination_loopback_only"),
+    "wrong protocol": ("protocol_mismatch", "application_protocol", "response_not_http", "response_other_protocol"),
+    "closed connection": ("service_closes", "application_closes", "response_aborted"),
+    "refused client": ("application_rejects_proxy", "server_refuses"),
+    "server errors": ("service_errors", "application_errors", "response_error"),
+    "slow responses": ("service_slow", "application_slow", "exposure_slow", "response_slow", "response_missing"),
+    "restart": ("recent_oom_kill", "exposure_oom_kill", "container_restarted"),
+}
+
+
+def find_family(code: str) -> str:
+    """Return the name of a code's family, or an empty string."""
+    return next((name for name, codes in FAMILIES.items() if code in codes), "")

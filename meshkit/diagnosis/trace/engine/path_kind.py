@@ -10,7 +10,7 @@ from typing import Generic, NamedTuple
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Problem, Severity
 from meshkit.base.process import invocation
 from meshkit.diagnosis.trace.engine.cause import Cause, E, Finding, Rank, fill_placeholders
-from meshkit.diagnosis.trace.engine.result import HopResult
+from meshkit.diagnosis.trace.engine.trace_result import HopResult
 
 Weigh = Callable[[Finding], Severity | None]
 """Returns the severity with which a finding counts for the request's result, or None if it can't explain that."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from meshkit.base.model.federation import is_address
-from meshkit.diagnosis.trace.plain.allowing import DNS_PORT
+from meshkit.diagnosis.trace.plain.network_policies import DNS_PORT
 
 FORWARD = re.compile(r"(?m)^[ \t]*forward[ \t]+(\S+)[ \t]+([^{\n]+)(?:\{([^}]*)\})?")
 SERVER = re.compile(r"(?:dns://)?\[?(.+?)\]?(?::(\d{1,5}))?")

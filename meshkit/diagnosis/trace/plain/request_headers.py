@@ -10,8 +10,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.protocols.header_fields import Fields, find_value
 from meshkit.base.protocols.urls import OVER_HTTP, SCHEMES
 from meshkit.base.redaction import MIN_SECRET_LENGTH, KnownSecrets, format_mark
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.pod.private_headers import keep_public
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.pod.trace_messages import keep_public
 
 CREDENTIAL = re.compile(r"auth|cookie|token|(?<!websocket-)key|secret|session|passw|credential|jwt|signature|assertion")
 """Parts of the names of headers that carry credentials."""

@@ -10,12 +10,11 @@ from typing import Any
 import pytest
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.engine.cause import Cause, Causes, render_page
-from meshkit.diagnosis.trace.engine.families import FAMILIES
+from meshkit.diagnosis.trace.engine.cause import FAMILIES, Cause, Causes, render_page
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
+from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
-from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 
 

@@ -8,7 +8,7 @@ from meshkit.base.model.problems import Problem
 from meshkit.diagnosis.trace.engine.cause import Cause, Rank
 from meshkit.diagnosis.trace.engine.hops import PATH
 from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind, count_only
-from meshkit.diagnosis.trace.engine.result import HopResult
+from meshkit.diagnosis.trace.engine.trace_result import HopResult
 
 
 def create(code, hop="service", **options):

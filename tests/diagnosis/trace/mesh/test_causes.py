@@ -15,11 +15,11 @@ from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
 from meshkit.base.model.federation_state import FullVolume, LostNode
-from meshkit.diagnosis.trace.common.consul_values import ChainTarget, Rule
-from meshkit.diagnosis.trace.common.evidence import Pod
+from meshkit.diagnosis.trace.common.consul_catalog import ChainTarget, Rule
+from meshkit.diagnosis.trace.common.shared_evidence import Pod
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
-from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Measurement
+from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Measurement
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster
 
 UNSEEN_SOCKETS = Pod("backend", "shop", "10.42.0.5", ready=True)

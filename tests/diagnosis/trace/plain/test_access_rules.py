@@ -2,14 +2,14 @@
 
 import pytest
 
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.authorization import Authorization
-from meshkit.diagnosis.trace.plain.causes.mesh_denials import explain_denial
-from meshkit.diagnosis.trace.plain.causes.route_guards import NGINX, find_guards
-from meshkit.diagnosis.trace.plain.diagnosis import diagnose
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Backend, Leg, Route
-from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
+from meshkit.diagnosis.trace.plain.causes.policy_causes import explain_mesh_denial
+from meshkit.diagnosis.trace.plain.causes.route_causes import NGINX, find_guards
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend, Leg, Route
+from meshkit.diagnosis.trace.plain.pod.trace_messages import Attempt, Lookup
+from meshkit.diagnosis.trace.plain.service_meshes import Authorization
 
 METADATA = {"name": "api", "namespace": "shop"}
 POD = {"metadata": METADATA, "spec": {"nodeName": "a", "containers": [{"name": "a"}]}, "status": {"podIP": "10.0.0.1"}}
@@ -79,7 +79,7 @@ def test_rule_matches_as_documented(rule, expected):
     ],
 )
 def test_denial_has_one_fix(policies, expected):
-    found = explain_denial(create_evidence(authorization=Authorization(policies, REQUEST)))
+    found = explain_mesh_denial(create_evidence(authorization=Authorization(policies, REQUEST)))
     assert expected in found.text + found.fix
 
 

@@ -11,14 +11,13 @@ from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, NOW, POD, SE
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
 from meshkit.diagnosis.trace.common.pod_history import list_restarts
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.circumstances import Forwarding, PathRestart, ReplicaSet, Upstream
-from meshkit.diagnosis.trace.plain.collect.keepalive import parse_idle_limit
+from meshkit.diagnosis.trace.plain.collect.proxy_log import parse_idle_limit
 from meshkit.diagnosis.trace.plain.corefile import find_forward
-from meshkit.diagnosis.trace.plain.diagnosis import diagnose
-from meshkit.diagnosis.trace.plain.measurements import Origin
-from meshkit.diagnosis.trace.plain.path import Endpoint, Leg, Route
-from meshkit.diagnosis.trace.plain.pod.messages import NXDOMAIN, TIMEOUT, Lookup
+from meshkit.diagnosis.trace.plain.path_record import Forwarding, Origin, PathRestart, ReplicaSet, Upstream
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
+from meshkit.diagnosis.trace.plain.plain_path import Endpoint, Leg, Route
+from meshkit.diagnosis.trace.plain.pod.trace_messages import NXDOMAIN, TIMEOUT, Lookup
 from meshkit.report.trace_output import describe_verdict
 
 COREFILE = """\

@@ -11,14 +11,14 @@ import pytest
 
 from fakes.kube import FakeCluster
 from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, SERVICE, create, create_pod
-from meshkit.diagnosis.trace.common.sockets import Sockets
-from meshkit.diagnosis.trace.plain.collect.changes import list_changes
-from meshkit.diagnosis.trace.plain.collect.objects import Objects
+from meshkit.diagnosis.trace.common.container_readings import Sockets
+from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
+from meshkit.diagnosis.trace.plain.collect.path_history import list_changes
 from meshkit.diagnosis.trace.plain.collect.proxy_log import select_lines
-from meshkit.diagnosis.trace.plain.diagnosis import diagnose
-from meshkit.diagnosis.trace.plain.measurements import Inside, NameServer, Origin
-from meshkit.diagnosis.trace.plain.path import Leg, Route
-from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt, Lookup
+from meshkit.diagnosis.trace.plain.path_record import Inside, NameServer, Origin
+from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
+from meshkit.diagnosis.trace.plain.plain_path import Leg, Route
+from meshkit.diagnosis.trace.plain.pod.trace_messages import REFUSED, TIMEOUT, Attempt, Lookup
 from meshkit.report.trace_output import as_text
 
 SAME_NODE = Origin("pod", "another pod on node aks-3")

@@ -7,13 +7,13 @@ import pytest
 from fakes.kube import FakeCluster
 from fakes.plain_cluster import put_pod
 from meshkit.base.errors import UsageError
-from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
-from meshkit.diagnosis.trace.plain.collect.objects import Objects
-from meshkit.diagnosis.trace.plain.collect.source import find_pod, read_environment
-from meshkit.diagnosis.trace.plain.diagnosis import diagnose
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, Attempt
-from meshkit.diagnosis.trace.plain.sidecars import choose_user, find_mesh, is_proxy_waiting
+from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
+from meshkit.diagnosis.trace.plain.collect.source_pod import find_pod, read_environment
+from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target
+from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.pod.trace_messages import REFUSED, Attempt
+from meshkit.diagnosis.trace.plain.service_meshes import choose_user, find_mesh, is_proxy_waiting
 
 SOURCE = ObjectName("eks", "shop", "caller")
 RUNNING = {"state": {"running": {}}}

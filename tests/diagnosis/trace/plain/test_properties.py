@@ -8,14 +8,14 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshkit.diagnosis.trace.common.sockets import Sockets
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.diagnosis import diagnose
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import Inside, Origin
-from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, Route
-from meshkit.diagnosis.trace.plain.pod import messages
-from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
+from meshkit.diagnosis.trace.common.container_readings import Sockets
+from meshkit.diagnosis.trace.plain.path_record import Inside, Origin
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint, Leg, PolicyCheck, Route
+from meshkit.diagnosis.trace.plain.pod import trace_messages
+from meshkit.diagnosis.trace.plain.pod.trace_messages import Attempt, Lookup
 from meshkit.report import trace_output
 
 POD = {
@@ -37,11 +37,14 @@ responses = st.sampled_from([200, 302, 401, 403, 404, 500, 502]).map(
 results = responses | st.sampled_from(
     [
         opened,
-        *(Attempt("10.1.0.1", error=each) for each in (messages.TIMEOUT, messages.REFUSED)),
-        *(replace(opened, error=each) for each in (messages.TIMEOUT, messages.CLOSED, messages.NOT_HTTP)),
+        *(Attempt("10.1.0.1", error=each) for each in (trace_messages.TIMEOUT, trace_messages.REFUSED)),
+        *(
+            replace(opened, error=each)
+            for each in (trace_messages.TIMEOUT, trace_messages.CLOSED, trace_messages.NOT_HTTP)
+        ),
         *(
             replace(opened, protocol="redis", is_answer=True, received=9, marker=each)
-            for each in ("", messages.REFUSAL, messages.DOUBTFUL_REFUSAL)
+            for each in ("", trace_messages.REFUSAL, trace_messages.DOUBTFUL_REFUSAL)
         ),
     ]
 )

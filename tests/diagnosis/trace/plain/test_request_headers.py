@@ -10,10 +10,9 @@ from meshkit.base.errors import UsageError
 from meshkit.base.protocols import http2
 from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.diagnosis.trace.plain import request_headers
-from meshkit.diagnosis.trace.plain.arguments import Target, TraceOptions, parse_target
-from meshkit.diagnosis.trace.plain.collect.objects import Objects
-from meshkit.diagnosis.trace.plain.collect.pod_files import quote_lines
-from meshkit.diagnosis.trace.plain.collect.routes import find_route
+from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects, quote_lines
+from meshkit.diagnosis.trace.plain.collect.ingress_routes import find_route
+from meshkit.diagnosis.trace.plain.plain_arguments import Target, TraceOptions, parse_target
 
 SECRETS = (("Authorization", "Bearer canary-token"), ("Cookie", "a=canary; b=canary?2"), ("X-Api-Key", "canary3"))
 GROUP = "gateway.networking.k8s.io"

@@ -12,7 +12,7 @@ import pytest
 from fakes.exposed_evidence import SERVER, WORKING
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.log import QueryError
-from meshkit.diagnosis.trace.exposed.collect import connections, requests
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
 from meshkit.services.expose.pod import direct_tests
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import PROXY, SERVICE_LABEL
@@ -70,22 +70,22 @@ def cluster():
 
 def test_connections_need_no_exec(cluster):
     expected = {cluster.good: "connected", cluster.bad: "Connection refused"}
-    assert connections.connect_to_applications(cluster, cluster.side, [KEY, "other.80"]) == {KEY: expected}
-    assert connections.connect(cluster, cluster.side, [cluster.bad]) == {cluster.bad: "Connection refused"}
+    assert proxy_connections.connect_to_applications(cluster, cluster.side, [KEY, "other.80"]) == {KEY: expected}
+    assert proxy_connections.connect(cluster, cluster.side, [cluster.bad]) == {cluster.bad: "Connection refused"}
     with pytest.raises(MeshkitError, match="other addresses"):
-        connections.connect(cluster, cluster.side, ["unknown:80"])
+        proxy_connections.connect(cluster, cluster.side, ["unknown:80"])
 
 
 def test_entrances_are_service_and_proxies(cluster):
     cluster.side.config["imports"][0]["hostname"] = "localhost"
     expected = {cluster.good: "connected", cluster.bad: "Connection refused"}
-    assert connections.connect(cluster, cluster.side, list(expected)) == expected
+    assert proxy_connections.connect(cluster, cluster.side, list(expected)) == expected
 
 
 def test_agent_sends_same_request_as_exec_and_returns_no_body(cluster):
-    request = requests.Request("/a b\r\n?x=1")
+    request = exposed_tracer.Request("/a b\r\n?x=1")
     with ThreadPoolExecutor() as pool:
-        sent = pool.submit(requests.send, cluster, cluster.side, WORKING.path, request, [cluster.good])
+        sent = pool.submit(exposed_tracer.send_request, cluster, cluster.side, WORKING.path, request, [cluster.good])
         with cluster.server.accept()[0] as connection:
             assert connection.recv(1000).decode() == request.format(WORKING.path)
             connection.sendall(b"HTTP/1.1 500 secret\r\nX: secret\r\nContent-Length: 6\r\n\r\nsecret")
@@ -96,8 +96,13 @@ def test_agent_sends_same_request_as_exec_and_returns_no_body(cluster):
 @pytest.mark.parametrize(("old_pods", "headers"), [(["one"], ()), ([], (("X", "1"),))])
 def test_old_proxies_and_headers_use_exec(cluster, monkeypatch, old_pods, headers):
     cluster.old_pods = old_pods
-    monkeypatch.setattr(connections, "run_program", lambda *_, **__: "exec")
-    assert requests.send(cluster, cluster.side, WORKING.path, requests.Request("/", headers), [cluster.good]) == "exec"
+    monkeypatch.setattr(proxy_connections, "run_program", lambda *_, **__: "exec")
+    assert (
+        exposed_tracer.send_request(
+            cluster, cluster.side, WORKING.path, exposed_tracer.Request("/", headers), [cluster.good]
+        )
+        == "exec"
+    )
 
 
 @pytest.mark.parametrize(

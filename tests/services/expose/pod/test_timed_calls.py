@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from meshkit.diagnosis.trace.exposed.collect import connections
+from meshkit.diagnosis.trace.exposed.collect import proxy_connections
 from meshkit.diagnosis.trace.exposed.pod import connect_program, request_program
 from meshkit.services.expose.pod import direct_tests, timed_calls
 
@@ -28,4 +28,4 @@ def test_call_ends_while_lookup_hangs(monkeypatch, name):
 
 
 def test_commands_wait_longer_than_lookup_and_connection():
-    assert timed_calls.LOOKUP_S + timed_calls.REQUEST_S < connections.CONNECT_S
+    assert timed_calls.LOOKUP_S + timed_calls.REQUEST_S < proxy_connections.CONNECT_S

@@ -4,27 +4,22 @@ from __future__ import annotations
 
 from meshkit.diagnosis.trace.engine.cause import Cause
 from meshkit.diagnosis.trace.exposed.causes import (
-    access,
-    application,
-    capacity,
-    degradation,
-    proxies,
-    renewal,
-    replicas,
-    requests,
-    route,
-    symptoms,
+    exposed_application_causes,
+    import_causes,
+    partial_fault_causes,
+    proxy_causes,
+    symptom_causes,
 )
-from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence
 
-PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*capacity.CAUSES, *renewal.CAUSES, *proxies.CAUSES)
+PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*proxy_causes.LIMITS, *proxy_causes.RENEWAL, *proxy_causes.STATE)
 EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *PROXY_CAUSES,
-    *route.CAUSES,
-    *access.CAUSES,
-    *application.CAUSES,
-    *degradation.CAUSES,
-    *replicas.CAUSES,
-    *symptoms.CAUSES,
-    *requests.CAUSES,
+    *import_causes.ROUTING,
+    *import_causes.ACCESS,
+    *exposed_application_causes.FAILURES,
+    *exposed_application_causes.DEGRADATION,
+    *partial_fault_causes.CONNECTIONS,
+    *symptom_causes.SILENCE,
+    *partial_fault_causes.REQUESTS,
 )

@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Sequence
 
 from meshkit.base.kubernetes import Manifest, get_name, kubectl
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Backend
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend
 
 
 def create_command(context: str, verb: str, kind: str, manifest: Manifest, *arguments: str) -> str:

@@ -1,23 +1,53 @@
-"""Send the request, repeat it, and change one thing at a time to set causes apart."""
+"""Repeat the request, and change one thing at a time to set causes apart.
+
+A round has repetitions, direct requests to each endpoint, and the variations that the results so far call for.
+After a failure, the destination's sockets are read around a round. Servers that count connections and paths through
+a NAT get only a few requests, so that the trace causes no failure itself.
+
+A path that works can still lead to the wrong server, if the hosts file or a search domain hides the name's address.
+It can also drop idle connections. If the source pod's environment names an HTTP proxy, the request goes there first.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from http import HTTPStatus
 from itertools import cycle, islice
 from typing import Any, NamedTuple
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import is_address
 from meshkit.base.model.thresholds import is_lossy
-from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing
-from meshkit.diagnosis.trace.plain.collect import idle, negotiation, shadowing
-from meshkit.diagnosis.trace.plain.collect.agent import Agent
-from meshkit.diagnosis.trace.plain.collect.inspection import Inspector
-from meshkit.diagnosis.trace.plain.collect.variations import vary
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Variation
-from meshkit.diagnosis.trace.plain.pod.messages import TIMEOUT, Burst, Question, Request, Task, Traceroute
+from meshkit.base.protocols.header_fields import override
+from meshkit.base.protocols.urls import OVER_HTTP, OVER_HTTP2
+from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_failing
+from meshkit.diagnosis.trace.plain.collect import first_request, source_pod
+from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
+from meshkit.diagnosis.trace.plain.collect.first_request import TWINS
+from meshkit.diagnosis.trace.plain.collect.path_survey import Survey
+from meshkit.diagnosis.trace.plain.collect.pod_inspection import Inspector
+from meshkit.diagnosis.trace.plain.collect.source_access import Agent
+from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Variation
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_diagnosis import CERTIFICATE_CODES
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_findings import find_causes
+from meshkit.diagnosis.trace.plain.pod.trace_messages import (
+    CLOSED,
+    RESET,
+    TIMEOUT,
+    Attempt,
+    Burst,
+    Lookup,
+    Question,
+    Request,
+    Task,
+    Traceroute,
+)
+from meshkit.diagnosis.trace.plain.request_headers import remove_credentials
+from meshkit.diagnosis.trace.plain.service_meshes import get_application
 
 REPEATS = 30
 FAILED_REPEATS = 12
@@ -69,8 +99,8 @@ def measure(evidence: PlainEvidence, agent: Agent, inspector: Inspector) -> None
     if evidence.works and evidence.needs_own_answer and not evidence.inside:
         inspector.ask_pods()
     if evidence.works:
-        shadowing.measure(evidence, agent, request)
-        idle.measure(evidence, agent, request)
+        _measure_shadowing(evidence, agent, request)
+        _measure_idle(evidence, agent, request)
 
 
 def _measure_sparingly(evidence: PlainEvidence, agent: Agent, inspector: Inspector, request: Request) -> None:
@@ -152,7 +182,7 @@ def repeat(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
     failure = evidence.failure
     if evidence.always_fails("connect"):
         request = replace(
-            request, listen_s=negotiation.LISTEN_S
+            request, listen_s=first_request.LISTEN_S
         )  # no connection has shown yet whether the server greets
     if not failure:
         request = replace(request, timeout_s=request.timeout_s + 2 * count * max(fastest_s - pause_s, 0))
@@ -200,3 +230,191 @@ def _plan_repeats(evidence: PlainEvidence, request: Request, count: int) -> Iter
             yield Planned(direct, evidence.direct.setdefault(each, []).append, 1 / len(endpoints))
         if len(backend.ready) > MAX_ENDPOINTS:
             evidence.unavailable["some endpoints"] = f"the trace tried {MAX_ENDPOINTS} of {len(backend.ready)}"
+
+
+# A header that fills two packets, and a segment that fits the smallest MTU of IPv4.
+PADDING = 3000
+SMALL_SEGMENT = 500
+HOST_ERRORS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.MISDIRECTED_REQUEST)
+"""The statuses with which servers reject unknown host names."""
+
+
+def vary(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
+    """Yield the variations that the results so far call for."""
+    failure = evidence.failure
+    large = replace(request, padding=PADDING)
+    if evidence.risk and not evidence.always_fails("connect"):
+        return
+    if any(each.certificate for each in evidence.attempts):
+        yield Variation.VERIFIED, replace(request, verify=True)
+    if evidence.protocol in OVER_HTTP and not evidence.always_fails("connect"):
+        if failure or Variation.LARGE in evidence.variations:
+            yield from [(Variation.SMALL_PACKETS, replace(large, segment_size=SMALL_SEGMENT))] * 2
+        if not failure and Variation.LARGE in evidence.variations:
+            large = replace(large, timeout_s=large.timeout_s / 2)  # the first large request has had the whole time
+        yield Variation.LARGE, large
+    if evidence.backend and not evidence.has_proxy and all(a.ok and a.status in HOST_ERRORS for a in evidence.attempts):
+        headers = override(remove_credentials(request.headers), [("Host", "localhost")])
+        yield Variation.OTHER_HOST, replace(request, headers=headers)
+    is_rejected = all(each.status == 400 for each in evidence.attempts)  # noqa: PLR2004 - HTTP status
+    if not evidence.works or is_rejected:
+        yield from _vary_failure(evidence, request, failure or evidence.attempts[0])
+    if not evidence.works:
+        yield from _vary_address(evidence, agent, request)
+
+
+def _vary_address(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
+    """Yield a request to the address that the hosts file or a search domain hides, if there is one."""
+    if evidence.lookups and not (first := evidence.lookups[0]).error:
+        name = evidence.target.host if first.from_hosts else f"{evidence.target.host.rstrip('.')}."
+        if first.from_hosts or ("." in evidence.target.host and ".svc" not in name and f"{first.names[-1]}." != name):
+            others = set(agent.resolve(Question(name, use_hosts=False)).addresses) - set(first.addresses)
+            if others:
+                yield (
+                    Variation.OTHER_ADDRESS,
+                    replace(request, address=min(others), headers=remove_credentials(request.headers)),
+                )
+
+
+def _vary_failure(evidence: PlainEvidence, request: Request, failure: Attempt) -> Iterator[tuple[Variation, Request]]:
+    if failure.stage == "connect":
+        backend = evidence.first.backend
+        known = [each["port"] for each in backend.spec.get("ports", ())][:3] if backend else []
+        if evidence.is_remote and evidence.transport == "TCP":
+            for port in sorted({*known, 80, 443} - {request.port}):
+                yield Variation.OTHER_PORT, Request(request.address, port)
+    elif request.scheme in TWINS and failure.status in (0, 400) and not failure.reply and failure.protocol != "redis":
+        yield (
+            Variation.OTHER_SCHEME,
+            replace(request, scheme=TWINS[request.scheme], headers=remove_credentials(request.headers)),
+        )
+        yield from [(Variation.PROXY_PROTOCOL, replace(request, proxy_protocol=True))] * 2
+        if failure.stage == "tls":
+            yield from [(Variation.NO_SERVER_NAME, replace(request, host=""))] * 2
+
+
+def _measure_shadowing(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
+    """Find the name's own address. Send a request there only if the answers so far are of no use to clients."""
+    if _has_invalid_certificate(evidence):
+        verified = replace(request, verify=True)
+        for variation, varied in _vary_address(evidence, agent, verified):
+            evidence.variations[variation] = agent.run([varied])
+    elif not _is_intended_server(evidence):
+        for variation, varied in _vary_address(evidence, agent, request):
+            evidence.hidden_address = varied.address
+            if all(each.status >= HTTPStatus.BAD_REQUEST and not each.needs_login for each in evidence.attempts):
+                results = agent.run([varied])
+                if results[0].is_success:
+                    evidence.variations[variation] = results
+
+
+def _has_invalid_certificate(evidence: PlainEvidence) -> bool:
+    return any(each.certificate for each in evidence.attempts) and any(
+        each.code in CERTIFICATE_CODES and each.severity == "error" for each in find_causes(evidence)
+    )
+
+
+def _is_intended_server(evidence: PlainEvidence) -> bool:
+    """Return whether a certificate proves the name, or the name is a Service's, such as web.shop."""
+    is_service = any(".svc." in name for each in evidence.lookups if not each.from_hosts for name in each.names[-1:])
+    return is_service or evidence.is_loopback or evidence.works_with(Variation.VERIFIED)
+
+
+IDLE_PAUSE_S = 0.5
+
+
+def _measure_idle(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
+    """Add the results of two idle connections, or the reason why they show nothing."""
+    untested = " and large packets" if evidence.options.idle_s else ", large packets and idle connections"
+    if evidence.tested == "connection":
+        evidence.unavailable[f"response{untested}"] = "the trace only opened TCP connections"
+    elif evidence.protocol not in OVER_HTTP:
+        evidence.unavailable[f"login{untested}"] = "the trace sends only the first message"
+    if evidence.options.idle_s:
+        evidence.idle_obstacle = _find_idle_obstacle(evidence) or _run_idle(evidence, agent, request)
+
+
+def _find_idle_obstacle(evidence: PlainEvidence) -> str:
+    return "UDP has no connections" if evidence.transport == "UDP" else evidence.risk
+
+
+def _run_idle(evidence: PlainEvidence, agent: Agent, request: Request) -> str:
+    """Return why the results show nothing, or an empty string. HTTP clients expect servers to close connections."""
+    idle = replace(request, idle_s=evidence.options.idle_s)
+    results = agent.run([idle, idle], [IDLE_PAUSE_S])
+    # nginx can reset a connection on which no request arrives.
+    endings = (CLOSED, RESET) if evidence.protocol in OVER_HTTP2 else (CLOSED,)
+    if all(each.error in endings and each.idle_limit_s for each in results):
+        return f"the server or a proxy closed the unused connection after {results[0].idle_limit_s:.0f} s"
+    evidence.variations[Variation.IDLE] = results
+    return "" if any(each.ok for each in results) else f"the connections failed ({results[0]})"
+
+
+PROXY_REFUSALS = (HTTPStatus.FORBIDDEN, HTTPStatus.PROXY_AUTHENTICATION_REQUIRED)
+
+
+def try_proxy(evidence: PlainEvidence, home: Objects, agent: Agent) -> bool:
+    """Send the request through the pod's HTTP proxy, if it has one. Return whether that succeeded."""
+    evidence.scheme = first_request.choose_scheme(evidence)
+    if evidence.protocol != "http":
+        return False
+    environment = source_pod.read_environment(home, evidence.pod)
+    try:
+        proxy = source_pod.find_proxy(environment, evidence.target, evidence.scheme)
+    except MeshkitError as error:
+        proxy = None
+        evidence.unavailable["the pod's proxy"] = error.text
+    if not proxy:
+        return False
+    evidence.proxy = f"{proxy.host}:{proxy.port}"
+    evidence.no_proxy = _add_exception(evidence, environment)
+    lookup = Lookup([proxy.host]) if is_address(proxy.host) else agent.resolve(Question(proxy.host))
+    if lookup.error:
+        evidence.proxied = Attempt(proxy.host, error=f"can't resolve {proxy.host}: {lookup.error}")
+        return False
+    request = first_request.create_request(evidence, lookup.addresses[0])
+    request = replace(request, port=proxy.port, is_proxied=True, proxy_login=proxy.login)
+    if not (attempt := agent.send(request)).ok or attempt.status in PROXY_REFUSALS:
+        evidence.proxied = attempt
+        evidence.attempts = []
+        return False
+    evidence.attempts.append(attempt)
+    evidence.first = replace(evidence.first, backend=None)
+    evidence.request = request
+    evidence.unavailable["the path behind the proxy"] = f"proxy {evidence.proxy} resolves the name and connects"
+    repeat(evidence, agent, request)
+    _measure_idle(evidence, agent, request)
+    return True
+
+
+def _add_exception(evidence: PlainEvidence, environment: Mapping[str, str]) -> list[str]:
+    """Return the new values of the variables. A value from a Secret must not be printed."""
+    variables = get_application(evidence.pod).get("env") or ()
+    if any(each["name"].lower() == "no_proxy" and "valueFrom" in each for each in variables):
+        return []
+    names = [name for name in ("no_proxy", "NO_PROXY") if name in environment] or ["NO_PROXY"]
+    return [f"{name}={','.join(filter(None, (environment.get(name), evidence.target.host)))}" for name in names]
+
+
+def find_denied_proxy(evidence: PlainEvidence, clusters: list[Objects]) -> PlainEvidence | None:
+    """Return the evidence of the path to the pod's HTTP proxy, if a NetworkPolicy blocks that path."""
+    attempt = evidence.proxied
+    if not attempt or evidence.works or (attempt.stage, attempt.error) != ("connect", TIMEOUT):
+        return None
+    target = Target(attempt.address, int(evidence.proxy.rpartition(":")[2]), "tcp")
+    found = PlainEvidence(
+        title=evidence.title,
+        context=evidence.context,
+        pod=evidence.pod,
+        target=target,
+        options=evidence.options,
+        via=evidence.via,
+    )
+    found.start_s = evidence.start_s
+    found.proxy = evidence.proxy
+    found.scheme = target.scheme
+    found.addresses = [attempt.address]
+    found.attempts = [attempt]
+    found.unavailable = evidence.unavailable | {"the path behind the proxy": "the hops lead only to the proxy"}
+    Survey(found, clusters, None).read_path(None)
+    return found if "denied" in (found.first.egress.verdict, found.first.ingress.verdict) else None

@@ -1,26 +1,39 @@
-"""Find the lines in a proxy's log that concern the traced request, and the upstream server that they name."""
+"""Find what a proxy has logged about a path, and examine the upstream server that it names.
+
+After a failure, the lines that name the request's host or route tell what the proxy has met. On a path that works,
+the errors of nginx show the failed requests of other clients. If nginx has logged closed connections, the trace finds
+out how long nginx and its upstream server keep idle ones.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_name
+from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.diagnosis.trace.common.log_lines import HIDDEN
-from meshkit.diagnosis.trace.plain.arguments import Target, is_in_range
-from meshkit.diagnosis.trace.plain.causes.proxy_errors import CLOSED_EARLY
-from meshkit.diagnosis.trace.plain.circumstances import Upstream
-from meshkit.diagnosis.trace.plain.collect import backends, changes
-from meshkit.diagnosis.trace.plain.collect.objects import Objects, get_cluster
-from meshkit.diagnosis.trace.plain.collect.pod_files import quote_lines, read_log
-from meshkit.diagnosis.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Backend
-from meshkit.diagnosis.trace.plain.pod.messages import CLIENT
+from meshkit.diagnosis.trace.common.container_readings import HIDDEN
+from meshkit.diagnosis.trace.plain.causes.response_causes import CLOSED_EARLY
+from meshkit.diagnosis.trace.plain.collect import path_history, service_backends
+from meshkit.diagnosis.trace.plain.collect.cluster_objects import (
+    Objects,
+    get_cluster,
+    quote_lines,
+    read_log,
+    read_output,
+)
+from meshkit.diagnosis.trace.plain.collect.source_access import Agent
+from meshkit.diagnosis.trace.plain.path_record import Upstream
+from meshkit.diagnosis.trace.plain.plain_arguments import Target, is_in_range
+from meshkit.diagnosis.trace.plain.plain_evidence import UPSTREAM_ERRORS, PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend
+from meshkit.diagnosis.trace.plain.pod.trace_messages import CLIENT, Request
 from meshkit.diagnosis.trace.plain.request_headers import apply_host
-from meshkit.diagnosis.trace.plain.sidecars import get_application
+from meshkit.diagnosis.trace.plain.service_meshes import get_application
 
 MAX_PODS = 4
 READ_LINES = 500
@@ -32,7 +45,7 @@ FAILED_REQUEST = re.compile(r"\[(error|crit|alert)\] [^,\"]*(upstream|too large|
 UPSTREAM = re.compile(r'upstream: "\w+://([0-9.]{7,15}):([0-9]{1,5})')
 
 
-def read(evidence: PlainEvidence, clusters: Sequence[Objects]) -> None:
+def read_request_lines(evidence: PlainEvidence, clusters: Sequence[Objects]) -> None:
     """Add the log lines of the ingress controller, or of a destination pod that is a proxy itself."""
     is_proxy = evidence.failure and evidence.failure.status in UPSTREAM_ERRORS and evidence.tested == "application"
     proxy = evidence.backend if is_proxy else evidence.first.backend
@@ -62,7 +75,7 @@ def read_recent_errors(evidence: PlainEvidence, clusters: Sequence[Objects], now
     objects = get_cluster(clusters, proxy.context)
     since_s = RECENT_S
     if evidence.route:
-        since_s = min(since_s, (now - changes.get_last_write(evidence.route.manifest)).total_seconds())
+        since_s = min(since_s, (now - path_history.get_last_write(evidence.route.manifest)).total_seconds())
     logs = call_each(
         lambda pod: read_log(objects.kube, pod, get_application(pod)["name"], since_s), _choose_pods(proxy)
     )
@@ -82,7 +95,7 @@ def _find_upstream(objects: Objects, lines: Sequence[str]) -> Upstream | None:
     if not (named := UPSTREAM.findall("\n".join(lines))):
         return None
     address, port = named[-1]
-    backend = backends.find_by_address([objects], address, Target(address, int(port), "tcp"), lambda _: False)
+    backend = service_backends.find_by_address([objects], address, Target(address, int(port), "tcp"), lambda _: False)
     is_own = not objects.is_partial and any(is_in_range(address, each) for each in objects.list_ranges())
     return Upstream(address, int(port), backend, is_unused=is_own and not backend)
 
@@ -102,3 +115,54 @@ def _compile_names(evidence: PlainEvidence) -> re.Pattern[str]:
         words += [route.backend.name, *(each.address for each in route.backend.ready)] if route.backend else []
     pattern = rf"(?<![-\w.])({'|'.join(map(re.escape, words))})(?![-\w.])"
     return re.compile(f"{pattern}|{re.escape(words[0].replace('.', '-'))}[-\\w]*@")  # Traefik's name of a router
+
+
+DEFAULT_LIMIT_S = 60.0
+"""The default of keepalive_timeout in an upstream block."""
+LONGEST_WAIT_S = 6.0
+"""Enough for the defaults of gunicorn (2 seconds) and uvicorn (5 seconds), which don't advertise their limits."""
+UNITS_S = {"ms": 0.001, "": 1, "s": 1, "m": 60, "h": 3600}
+UPSTREAM_BLOCK = re.compile(r"\bupstream\s+\S+\s*\{((?:[^{}]|\{[^{}]*\})*)\}")
+READ_SETTINGS = 'cat "$0" /etc/nginx/conf.d/*.conf /etc/nginx/sites-enabled/*'
+
+
+def compare_idle_limits(evidence: PlainEvidence, clusters: Sequence[Objects], agent: Agent) -> None:
+    """Add both limits. Clients can write into logs, so ask only an upstream server that is in the cluster."""
+    upstream = evidence.upstream
+    proxy = evidence.first.backend
+    if not upstream or not upstream.backend or not proxy or not proxy.pods or evidence.is_remote:
+        return
+    if any(map(CLOSED_EARLY.search, evidence.proxy_errors)):
+        settings = _read_settings(get_cluster(clusters, proxy.context).kube, proxy.pods[0])
+        upstream.proxy_idle_limit_s = parse_idle_limit(settings)
+        if not settings:
+            evidence.unavailable[f"the keep-alive settings of {proxy}"] = "can't read nginx.conf in its pod"
+    if upstream.proxy_idle_limit_s:
+        upstream.idle_limit_s = _ask_server(evidence, agent, upstream)
+
+
+def parse_idle_limit(settings: str) -> float:
+    """Return the shortest time for which an upstream block keeps idle connections, or 0 if no block keeps any."""
+    limits = []
+    for block in UPSTREAM_BLOCK.findall(re.sub(r"#.*", "", settings)):
+        if re.search(r"\bkeepalive\s+[1-9]", block):
+            found = re.search(r"\bkeepalive_timeout\s+(\d{1,9})(ms|s|m|h|)", block)
+            limits.append(int(found[1]) * UNITS_S[found[2]] if found else DEFAULT_LIMIT_S)
+    return min(limits, default=0.0)
+
+
+def _read_settings(kube: Kube, pod: Manifest) -> str:
+    container = get_application(pod)["name"]
+    command = read_output(kube, pod, container, ("cat", "/proc/1/cmdline")).replace("\0", " ")
+    named = re.search(r" -c (/[-\w./]+\.conf)", command)
+    return read_output(
+        kube, pod, container, ("sh", "-c", READ_SETTINGS, named[1] if named else "/etc/nginx/nginx.conf")
+    )
+
+
+def _ask_server(evidence: PlainEvidence, agent: Agent, upstream: Upstream) -> float:
+    request = Request(upstream.address, upstream.port, scheme="http", authority=evidence.target.authority)
+    attempt = agent.send(request)
+    if attempt.is_answer and not attempt.idle_limit_s:
+        attempt = agent.send(replace(request, idle_s=LONGEST_WAIT_S))
+    return attempt.idle_limit_s

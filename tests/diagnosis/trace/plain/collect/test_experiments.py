@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.diagnosis.trace.plain.arguments import Target
-from meshkit.diagnosis.trace.plain.collect import experiments, first_request, redirects, schemes
-from meshkit.diagnosis.trace.plain.collect.agent import Agent
-from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg
-from meshkit.diagnosis.trace.plain.pod.messages import Attempt
+from meshkit.diagnosis.trace.plain.collect import experiments, first_request
+from meshkit.diagnosis.trace.plain.collect.source_access import Agent
+from meshkit.diagnosis.trace.plain.plain_arguments import Target
+from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint, Leg
+from meshkit.diagnosis.trace.plain.pod.trace_messages import Attempt
 
 
 class RecordingAgent(Agent):
@@ -101,7 +101,7 @@ def test_redirects_are_followed_on_same_host(locations, has_cookie, last, is_loo
         attempt = Attempt("", "body", status=302 if location else 200, location=location, sets_cookie=has_cookie)
         return PlainEvidence("path", "eks", {}, target, scheme=target.scheme, attempts=[attempt])
 
-    found = redirects.follow(begin(Target("api", 80, "http")), begin)
+    found = first_request.follow_redirects(begin(Target("api", 80, "http")), begin)
     assert (str(found.target), found.is_looping, not found.unavailable) == (last, is_looping, is_complete)
 
 
@@ -121,4 +121,4 @@ def test_port_of_pod_selects_scheme(port, name, scheme):
     probe = {"httpGet": {"port": "api", "scheme": "HTTPS"}}
     pod = {"spec": {"containers": [{"ports": [{"name": name, "containerPort": port}], "livenessProbe": probe}]}}
     leg = Leg(Backend("eks", "shop", "api", "node port", 80, endpoints=[Endpoint("10.0.0.1", port, pod=pod)]))
-    assert schemes.choose_scheme(PlainEvidence("path", "eks", {}, Target("node", 30_080), first=leg)) == scheme
+    assert first_request.choose_scheme(PlainEvidence("path", "eks", {}, Target("node", 30_080), first=leg)) == scheme

@@ -1,0 +1,209 @@
+"""Read the proxies of exposures."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
+from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.federation_state import LostNode, merge_lost_nodes
+from meshkit.clusters.backends.client_protocols import Kube, Ref
+from meshkit.clusters.concurrent_calls import PER_SERVER, Once, call_all, call_each
+from meshkit.clusters.node_states import list_lost_nodes
+from meshkit.diagnosis.trace.common import consul_catalog
+from meshkit.diagnosis.trace.common.consul_catalog import Instance
+from meshkit.diagnosis.trace.common.shared_evidence import DataSource, Pod, parse_pod
+from meshkit.diagnosis.trace.exposed.exposed_evidence import Proxies
+from meshkit.mesh.consul.config_entries import INTENTIONS
+from meshkit.mesh.federation import node_loss
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.mesh_observation import CONSUL_READS
+from meshkit.services.exports.pod.watched_objects import get_full_name
+from meshkit.services.expose import headless_members, isolation_outcomes, proxy_config, proxy_status
+from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SELECTOR
+from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import ProxyStatus
+from meshkit.services.expose.proxy_namespaces import read_absence
+
+READ_S = 10.0
+RELOAD_S = 1.0
+START_S = 15.0
+"""The time that a new Envoy gets to open its admin interface."""
+CONCURRENT_PLACES = 16
+
+
+class _ClusterReads:
+    """Reads what all namespaces of a cluster share, only once. The argument of each function is the datacenter."""
+
+    def __init__(self, context: Context, places: Sequence[Place]) -> None:
+        self.statuses = Once(partial(proxy_status.collect_statuses, context, places))
+        self.lost_nodes = Once(partial(_find_lost_nodes, context))
+        self.intentions = Once(lambda name: context.consul(name).config_entries(INTENTIONS))
+        self.consul_turns = Once(lambda _: threading.Semaphore(CONSUL_READS))
+        self.time = Once(lambda name: context.kube[name].clock())
+
+
+def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxies]:
+    """Return the proxies of each namespace. Errors are part of the result."""
+    ordered = sorted(set(places))
+    found = call_each(partial(_read_place, context, _ClusterReads(context, ordered)), ordered, limit=CONCURRENT_PLACES)
+    return {each.place: each for each in found}
+
+
+def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxies:
+    dc = context.get_cluster(place.datacenter)
+    config = proxy_config.create_config(context.federation, dc, place)
+    primary = next((each.name for each in context.clusters if each.primary), "the primary")  # it may have no context
+    empty = Proxies(place, dc.context, config, primary=primary)
+    calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
+    calls["statuses"] = partial(shared.statuses, dc.name)
+    calls["nodes"] = partial(shared.lost_nodes, dc.name)
+    if empty.config["exports"] or context.federation.is_shared(place):
+        calls["intentions"] = partial(shared.intentions, dc.name)
+        calls["catalog entry"] = partial(_read_instances, context, shared, empty)
+    with_members = [each for each in context.federation.exposures if each.headless]
+    if served := [each for each in with_members if place in each.servers]:
+        calls["members"] = partial(_read_members, context, served)
+    if called := [each for each in with_members if place in each.callers]:
+        calls["DNS records"] = partial(_read_records, context, place, called)
+    found, errors = call_all(calls, READ_S)
+    errors.pop("nodes", None)  # a team may have rights only in its own namespaces
+    if found.get("nodes") and errors:  # an election may have outlasted the deadline
+        again, errors = call_all({name: calls[name] for name in errors}, READ_S)
+        found |= again
+    side: Proxies = found.get("proxies", empty)
+    pages, failed = _read_statuses(context, side, found.get("statuses", {}))
+    started = [pod.name for pod in side.pods if _has_started(side, pod)]
+    silent = [pod for pod in started if isinstance(failed.get(pod), proxy_status.SilentEnvoyError)]
+    errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready and pod not in silent}
+    return replace(
+        side,
+        error=errors.get("proxies"),
+        pages=pages,
+        silent=silent,
+        lost_nodes=merge_lost_nodes((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
+        members=found.get("members", {}),
+        records=found.get("DNS records", {}),
+        instances=found.get("catalog entry"),
+        intentions=found.get("intentions"),
+        unavailable={DataSource(f"{name} of namespace {place.namespace}", dc.name): errors[name] for name in errors},
+    )
+
+
+def _read_instances(context: Context, shared: _ClusterReads, side: Proxies) -> Sequence[Instance]:
+    name = side.place.datacenter
+    consul = context.consul(name)
+    with shared.consul_turns(name):
+        return consul_catalog.parse_instances(consul.health(side.config["identity"], name))
+
+
+def _has_started(side: Proxies, pod: Pod) -> bool:
+    """Return whether a pod's Envoy should respond. A silent Envoy makes its pod unready."""
+    if pod.ready:
+        return True
+    containers = get_value(pod.manifest, "status.containerStatuses") or ()
+    began = get_latest_start(pod.manifest)
+    if not began or not side.now or not all(get_value(each, "state.running") for each in containers):
+        return False
+    return (side.now - began).total_seconds() > START_S
+
+
+def _read_members(context: Context, served: Iterable[Exposure]) -> dict[str, dict[str, str]]:
+    found = {each.name: headless_members.read_problems(context, each) for each in served}
+    return {name: problems for name, problems in found.items() if problems is not None}
+
+
+def _read_records(context: Context, place: Place, called: Iterable[Exposure]) -> dict[str, dict[str, str]]:
+    dc = context.get_cluster(place.datacenter)
+    return {
+        each.name: headless_members.read_records(context.kube[dc.name], dc, place.namespace, each) for each in called
+    }
+
+
+def _find_lost_nodes(context: Context, datacenter: str) -> tuple[LostNode, ...]:
+    return list_lost_nodes(node_loss.list_mesh_pods(context, context.get_cluster(datacenter)))
+
+
+def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Proxies:
+    kube = context.kube[side.place.datacenter]
+    namespace = side.place.namespace
+    listed = kube.list("Pod", namespace, selector=SELECTOR)
+    pods = [parse_pod(each) for each in listed if not each["metadata"].get("deletionTimestamp")]
+    deployment = kube.get(Ref("Deployment", PROXY, namespace))
+    config = proxy_config.read_config(context, side.place)
+    policy = isolation_outcomes.read_policy(context, side.place)
+    # Since version 1.33, Kubernetes deletes the other objects of a namespace only after its pods have ended.
+    may_be_deleted = not (deployment and pods) and not context.federation.is_shared(side.place)
+    return replace(
+        side,
+        now=shared.time(side.place.datacenter),
+        deployment=deployment,
+        is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
+        config=config,
+        services=_read_services(context, side.place, config),
+        isolation=isolation_outcomes.parse(policy),
+        lacks_policy=policy is None,
+        pods=pods,
+    )
+
+
+def _read_services(context: Context, place: Place, config: Json) -> dict[str, Manifest]:
+    kube = context.kube[place.datacenter]
+    found = {get_name(each): each for each in kube.list("Service", place.namespace)}
+    if context.federation.is_shared(place):
+        found |= {get_full_name(each): each for each in _list_exportable(kube, config)}
+    return found
+
+
+def _list_exportable(kube: Kube, config: Json) -> Sequence[Manifest]:
+    """Return the Services that the user may read. The proxies' own reports need no rights in other namespaces."""
+    read = partial(kube.list, "Service", selector=f"!{IMPORT_LABEL}")
+    with suppress(ForbiddenError):
+        return read()
+    namespaces = {each.get("member", each)["service"].rpartition("/")[0] for each in config["exports"]} - {""}
+    found, errors = call_all({name: partial(read, name) for name in namespaces}, limit=PER_SERVER)
+    for error in errors.values():
+        if not isinstance(error, ForbiddenError):
+            raise error
+    return [each for listed in found.values() for each in listed]
+
+
+def _read_statuses(
+    context: Context, side: Proxies, collected: Mapping[str, ProxyStatus]
+) -> tuple[dict[str, ProxyStatus], dict[str, MeshkitError]]:
+    """Return the statuses and the errors by pod. ``collected`` has what the mesh probe has just read, by UID."""
+
+    def read(pod: Pod) -> ProxyStatus:
+        status = collected.get(get_value(pod.manifest, "metadata.uid"))
+        return status if status and not status["unapplied"] else _read_status(context, side.place, pod.name)
+
+    return call_all({pod.name: partial(read, pod) for pod in side.pods}, READ_S)
+
+
+def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
+    """Return a proxy's status. Count a file as unapplied only if Envoy has had time to load it."""
+    first = proxy_status.read_status(context, place, pod)
+    if not first["unapplied"]:
+        return first
+    context.clock.sleep(RELOAD_S)
+    second = proxy_status.read_status(context, place, pod)
+    second["unapplied"] = [name for name in second["unapplied"] if name in first["unapplied"]]
+    return second
+
+
+def read_labels(context: Context, place: Place, workload: str) -> Mapping[str, str]:
+    """Return the labels of a workload's pods, or raise UsageError if the workload does not exist."""
+    for kind in ("Deployment", "StatefulSet", "daemonsets.v1.apps", "Job", "CronJob", "Pod"):
+        if found := context.kube[place.datacenter].get(Ref(kind, workload, place.namespace)):
+            pod = get_value(found, "spec.template") or get_value(found, "spec.jobTemplate.spec.template") or found
+            return dict(get_value(pod, "metadata.labels") or {})
+    command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
+    raise UsageError(
+        f"{place} has no workload or pod {workload}", f"list them: {command} get deployments,statefulsets,pods"
+    )

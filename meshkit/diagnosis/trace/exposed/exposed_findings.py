@@ -1,0 +1,191 @@
+"""Find the causes on paths to exposed ports, and summarize the paths of all exposures as issues.
+
+Traces and checks evaluate the same causes. ``EXPOSED_PATH`` places each problem at one end of the path, and has the
+commands for its fix. Checks then report each issue once, with its highest severity on any path. They judge by what
+callers notice, so a datacenter that can't serve is only a warning while another one gets the calls.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from meshkit.base.kubernetes import get_name, kubectl
+from meshkit.base.model.exposure import is_controller
+from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Problem
+from meshkit.base.process import invocation
+from meshkit.diagnosis.trace import issues
+from meshkit.diagnosis.trace.common.shared_evidence import describe_errors
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH
+from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, partial_fault_causes, symptom_causes
+from meshkit.diagnosis.trace.exposed.causes.proxy_causes import NAMESPACE_DELETED
+from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
+from meshkit.diagnosis.trace.issues import Issue
+from meshkit.services.exports.export_reader import Reading
+from meshkit.services.expose import isolation_outcomes
+from meshkit.services.expose.planning.site_configs import get_identity
+from meshkit.services.expose.proxy_status import can_serve
+
+
+def _find_side(evidence: ExposedEvidence, hop: Hop, problem: Problem) -> Proxies:
+    if problem.datacenter and evidence.path.crosses:
+        is_destination = problem.datacenter == evidence.path.server.datacenter
+    else:
+        is_destination = hop in AT_DESTINATION
+    return evidence.destination if is_destination else evidence.source
+
+
+def _get_namespace(evidence: ExposedEvidence, hop: Hop, side: Proxies) -> str:
+    gateways = evidence.gateway_pods.get(side.place.datacenter)
+    if hop in GATEWAY_HOPS and gateways:
+        return str(gateways[0]["metadata"]["namespace"])
+    return evidence.path.exposure.namespace if hop == "service" else side.place.namespace
+
+
+def _locate(evidence: ExposedEvidence, hop: Hop, problem: Problem) -> Location:
+    path = evidence.path
+    exposure = path.exposure
+    side = _find_side(evidence, hop, problem)
+    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
+    expose = f"meshkit expose create {services} --as {exposure.hostname}"
+    is_managed = exposure.release or exposure.is_shared  # expose refuses these
+    names = {
+        "kubectl": kubectl(side.context, _get_namespace(evidence, hop, side)),
+        "kubectl_all": kubectl(side.context),
+        "kubectl_origin": kubectl(evidence.source.context, path.origin.namespace),
+        "expose": expose,
+        "restore": "meshkit federate" if is_managed else expose,
+        "heal": f"meshkit deploy --heal -n {exposure.namespace} --context {shlex.quote(side.context)}",
+        "trace": f"meshkit trace {path.origin} {path.home}/{path.address}",
+        "requests": f"meshkit traffic {exposure.full_name} --requests",
+        "caller": str(path.origin),
+        "name": exposure.name if exposure.is_shared else exposure.full_name,
+        "service": exposure.service,
+        "application": next(map(get_name, evidence.application.find_pods(evidence.affected)), path.application),
+        "source": get_identity(path.caller),
+        "destination": get_identity(path.server),
+        "destination_dc": path.server.datacenter,
+    }
+    return Location(side.place.datacenter, names)
+
+
+EXPOSED_PATH = PathKind(PATH, (*symptom_causes.CLUSTERS, *partial_fault_causes.LINK, *EXPOSURE_CAUSES), _locate)
+
+
+def find_causes(evidence: ExposedEvidence) -> list[Finding]:
+    """Return the findings of a path. A deleted namespace explains all others."""
+    found = EXPOSED_PATH.find(evidence, () if evidence.fault else symptom_causes.list_probed(evidence))
+    found = [each for each in found if not partial_fault_causes.is_effect(evidence, each)]
+    return [each for each in found if each.code == NAMESPACE_DELETED] or found
+
+
+BROKEN = "broken"
+"""The state of a datacenter that the proxies report as ready, but that callers can't use for another reason."""
+
+UNUSABLE = frozenset({"application_refuses", "application_unreachable", NAMESPACE_DELETED})
+"""Causes that break a path, but are only warnings while the callers use other datacenters."""
+
+NOT_ISOLATED = "exposure_not_isolated"
+ISOLATED = "the last test found that only the allowed pods can call exposed Services"
+
+
+@dataclass(frozen=True)
+class ExposureSummary:
+    """The issues of all exposures, most severe first, and the reasons why data could not be read."""
+
+    issues: tuple[Issue, ...] = ()
+    unavailable: Mapping[str, str] = field(default_factory=dict)
+    exposures: Mapping[str, str] = field(default_factory=dict)
+    """The exposure of each examined path, as ``NAMESPACE/NAME``."""
+    broken: frozenset[tuple[str, int, str, str]] = frozenset()
+    """The unusable paths, as the keys of their flows: name, port, calling datacenter and serving datacenter."""
+    evidence: Sequence[ExposedEvidence] = field(default=(), repr=False)
+    """The paths of a deep examination, for the follow-ups of its issues."""
+    exports: Reading = field(default_factory=Reading, repr=False)
+
+
+def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
+    """Return each issue once, with its highest severity on any path."""
+    by_path = [(each, find_issues(each)) for each in paths]
+    # The last of equal issues provides the fix, which should name a user's Service.
+    by_path.sort(key=lambda pair: not is_controller(pair[0].path.exposure))
+    broken = [evidence.path for evidence, each in by_path if _is_broken(evidence, each)]
+    found = [issue for _, each in by_path for issue in each]
+    found.sort(key=lambda issue: -MOST_SEVERE_FIRST.index(issue.severity))
+    parts = (part.unavailable for each in paths for part in (each, each.source, each.destination))
+    errors = {name: error for part in parts for name, error in part.items()}
+    return ExposureSummary(
+        issues.merge_issues((), found, ()),
+        unavailable=dict(describe_errors(errors)),
+        exposures={str(each.path): each.path.exposure.full_name for each in paths},
+        broken=frozenset(
+            (path.exposure.traffic_name, path.port.port, path.caller.datacenter, path.server.datacenter)
+            for path in broken
+        ),
+    )
+
+
+def find_issues(evidence: ExposedEvidence) -> list[Issue]:
+    """Return the issues of a path. A datacenter that can't serve is a warning while another one serves the callers."""
+    found = []
+    for finding in find_causes(evidence):
+        if finding.code not in ("cluster_unreachable", "node_lost"):  # other checks report these
+            softened = replace(finding, severity="warning") if _spares_callers(evidence, finding) else finding
+            found.append(issues.from_finding(softened, str(evidence.path)))
+    return [*found, *_find_open_import(evidence)]
+
+
+def _spares_callers(evidence: ExposedEvidence, finding: Finding) -> bool:
+    reports = [report for each in evidence.imports for report in each.values()]
+    if finding.code in ("exposure_drained", "application_no_pods"):
+        return not evidence.imports or any(map(can_serve, reports))
+    if finding.code in UNUSABLE:
+        has_failed_over = evidence.is_elsewhere and all(can_serve(each) for each in reports if each["weight"])
+        return has_failed_over or evidence.source.is_namespace_deleted
+    return False
+
+
+def _is_broken(evidence: ExposedEvidence, found: Sequence[Issue]) -> bool:
+    """Return whether callers can't use a path. A deleted namespace has no callers."""
+    if evidence.source.is_namespace_deleted:
+        return evidence.destination.is_namespace_deleted
+    return any(each.severity in BREAKING or each.code in UNUSABLE for each in found)
+
+
+def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
+    """Yield a warning unless the last test has proven that other namespaces can't use the caller's Service."""
+    path = evidence.path
+    if evidence.source.isolation is None or evidence.source.is_namespace_deleted or not path.exposure.split():
+        return
+    outcome = isolation_outcomes.get_outcome(path.exposure, path.caller, evidence.source.isolation)
+    if outcome in (isolation_outcomes.ISOLATED, isolation_outcomes.ALLOWED):
+        return
+    opening = isolation_outcomes.describe_opening(path.exposure, str(path.caller))
+    command = "meshkit federate" if path.exposure.is_shared else f"meshkit expose verify {path.exposure.full_name}"
+    if evidence.source.lacks_policy:
+        text = f"{opening} too, because {isolation_outcomes.NO_POLICY}"
+        fix = f"restore the policy: {isolation_outcomes.RESTORE_POLICY}"
+    elif outcome == isolation_outcomes.OPEN:
+        text = f"{opening} too"
+        policies = f"{kubectl(evidence.source.context, path.caller.namespace)} get networkpolicies"
+        fix = (
+            "turn on the cluster's enforcement of NetworkPolicies, or narrow the policies that admit all pods "
+            f"({policies}). Then test again: {command}"
+        )
+    else:
+        text = f"no test has shown whether {opening}"
+        fix = f"run the test: {command}"
+    fact = f"check failed: {ISOLATED}"
+    yield Issue(
+        code=NOT_ISOLATED,
+        hop="lookup",
+        datacenter=path.caller.datacenter,
+        fact=fact,
+        text=text,
+        fix=invocation.complete_hint(fix),
+        severity="warning",
+        paths=(str(path),),
+    )
