@@ -106,7 +106,7 @@ def federate_at_once(*machines: Mesh) -> None:
 
 
 def test_one_of_two_runs_at_the_same_moment_succeeds(federated: Mesh, second: Mesh) -> None:
-    # tests/mesh/federation/test_lock.py makes two runs overlap, and checks that only one of them writes.
+    # tests/mesh/federation/test_federation_lock.py makes two runs overlap, and checks that only one of them writes.
     federate_at_once(federated, second)
 
 

@@ -1,8 +1,10 @@
-"""Test the Helm values for the official chart and images."""
+"""Test the official chart's values, and the objects that meshkit adds for its servers."""
 
 from __future__ import annotations
 
 import json
+import re
+import subprocess
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -11,12 +13,18 @@ from typing import Any
 import pytest
 import yaml
 
+from fakes.federation import described, officially
 from meshkit.base.kubernetes import merge_values
+from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.consul import mesh_images
-from meshkit.mesh.federation.charts.official import value_checks
+from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.mesh.consul import consul_names, mesh_images
+from meshkit.mesh.consul.config_entries import GATEWAY_NAME
+from meshkit.mesh.federation.charts.official import official_values, value_checks
+from meshkit.mesh.federation.charts.official.official_values import RESERVED_NAMES, SELECTOR_KEY
 from meshkit.mesh.federation.datacenter_values import consul_values, probe_values, schedule_values
 from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
+from meshkit.services.expose.planning.site_configs import get_identity
 
 FEDERATION = from_arguments(["aks", "eks", "gke"], servers=3, gateways=2)
 ADDRESSES = {"aks": "203.0.113.1", "eks": "gateway.eks.example", "gke": "2001:db8::1"}
@@ -192,3 +200,63 @@ def test_upgraded_consul_version_is_used() -> None:
     primary = replace(federation.primary, consul_version="1.22.9")
     assert rendered(primary, federation)["global"]["image"] == "mirror.example/hashicorp/consul:1.22.9"
     assert probe_values(federation, primary, ARCHIVE)["imageConsul"] == "mirror.example/hashicorp/consul:1.22.9"
+
+
+def pass_through_shell(injector: dict[str, Any]) -> list[str]:
+    """Return the arguments that the chart's script makes of the selector, with these values of the user."""
+    federation = officially(described(values={"connectInject": injector}))
+    values = consul_values(federation, federation.primary, {"aks": "203.0.113.1", "eks": "203.0.113.2"})
+    script = f"printf '%s\\n' {values['connectInject'][SELECTOR_KEY]}"
+    return subprocess.run(["/bin/sh", "-ec", script], capture_output=True, text=True, check=True).stdout.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("injector", "start"),
+    [
+        pytest.param({}, "(serviceaccount.name!=default) and ", id="the chart's default"),
+        pytest.param({SELECTOR_KEY: ""}, "", id="empty"),
+        pytest.param({SELECTOR_KEY: None}, "", id="null"),
+        pytest.param(
+            {SELECTOR_KEY: "serviceaccount.namespace==shop"}, "(serviceaccount.namespace==shop) and ", id="one word"
+        ),
+        pytest.param({SELECTOR_KEY: "'a == \"x\" or b == y'"}, '(a == "x" or b == y) and ', id="quoted for the shell"),
+        pytest.param({SELECTOR_KEY: 'a == "x" or b == y\n'}, '(a == "x" or b == y) and ', id="not quoted"),
+    ],
+)
+def test_selector_of_user_still_excludes_reserved_names(injector: dict[str, Any], start: str) -> None:
+    assert pass_through_shell(injector) == [start + RESERVED_NAMES]
+
+
+def test_reserved_names_cover_identities_of_meshkit() -> None:
+    pattern = re.compile(RESERVED_NAMES.split('"')[1])
+    reserved = [get_identity(Place("aks", "shop")), consul_names.probe_service("aks"), GATEWAY_NAME]
+    assert [name for name in (*reserved, "web", "mesh-gateway-ui", "my-meshkit") if pattern.search(name)] == reserved
+
+
+def read_server_settings(datacenter: Datacenter, service: Manifest | None) -> dict[str, object]:
+    return dict(json.loads(official_values.create_server_settings(datacenter, service)["data"]["meshkit.json"]))
+
+
+def test_server_api_has_same_ports_with_both_charts() -> None:
+    spec = official_values.create_server_service(Datacenter("a", "a"))["spec"]
+    assert {port["name"]: (port["port"], port["targetPort"]) for port in spec["ports"]} == {
+        "https": (8501, 8501),
+        "grpc-tls": (8503, 8502),
+        "serfwan-udp": (8302, 8302),
+    }
+    assert spec["selector"] == {"app": "consul", "component": "server"}
+
+
+def test_official_servers_do_not_leave_when_they_stop() -> None:
+    assert read_server_settings(Datacenter("a", "a"), None)["leave_on_terminate"] is False
+
+
+def test_official_servers_block_acl_bootstrap() -> None:
+    settings = read_server_settings(Datacenter("a", "a"), None)
+    assert settings["http_config"] == {"block_endpoints": ["/v1/acl/bootstrap"]}
+
+
+@pytest.mark.parametrize(("servers", "expected"), [(1, "10.43.0.10"), (3, None)])
+def test_single_server_advertises_service_address(servers: int, expected: str | None) -> None:
+    service = {"spec": {"clusterIP": "10.43.0.10"}}
+    assert read_server_settings(Datacenter("a", "a", servers=servers), service).get("advertise_addr_wan") == expected

@@ -1,13 +1,15 @@
-"""Test reading mesh.yaml."""
+"""Test how a mesh.yaml or arguments become a federation, and how their problems are reported."""
 
 from __future__ import annotations
 
 import io
 import json
 import sys
+import tarfile
 import traceback
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from hypothesis import example, given
@@ -16,7 +18,9 @@ from hypothesis import strategies as st
 from meshkit.base.config.config_files import LIMITS
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.mesh.federation.mesh_yaml.mesh_file import load
+from meshkit.deploy import helm_releases
+from meshkit.mesh.federation.charts.chart_description import ChartDescription, read_chart
+from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments, load
 
 FULL = """\
 federation: shop
@@ -380,3 +384,226 @@ SHAPES = st.recursive(
 @given(shape=st.dictionaries(KEYS, SHAPES, max_size=6))
 def test_unexpected_types_load_or_are_usage_error(tmp_path: Path, shape: object) -> None:
     assert acceptable(outcome(tmp_path / "mesh.yaml", json.dumps(shape).encode()))
+
+
+def test_first_cluster_is_default_primary() -> None:
+    federation = from_arguments(["aks", "eks", "gke"])
+    assert [dc.name for dc in federation.datacenters] == ["aks", "eks", "gke"]
+    assert federation.primary.name == "aks"
+
+
+def test_primary_selects_other_cluster() -> None:
+    federation = from_arguments(["aks", "eks"], primary="eks")
+    assert [(dc.name, dc.primary) for dc in federation.datacenters] == [("aks", False), ("eks", True)]
+
+
+def test_options_apply_to_all_datacenters() -> None:
+    federation = from_arguments(["aks", "eks"], servers=3, gateways=2, namespace="mesh", federation="shop")
+    assert federation.name == "shop"
+    assert {(dc.servers, dc.gateways, dc.namespace) for dc in federation.datacenters} == {(3, 2, "mesh")}
+
+
+def test_name_before_context_is_used() -> None:
+    federation = from_arguments(["prod=arn:aws:eks:eu-west-1:1:cluster/x", "b=user=me@host"])
+    assert [(dc.name, dc.context) for dc in federation.datacenters] == [
+        ("prod", "arn:aws:eks:eu-west-1:1:cluster/x"),
+        ("b", "user=me@host"),
+    ]
+
+
+def test_chart_path_becomes_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "chart").mkdir()
+    (tmp_path / "chart" / "Chart.yaml").write_text("{name: consul, version: 1.9.11}")
+    monkeypatch.chdir(tmp_path)
+    assert from_arguments(["a", "b"], chart="chart").chart_path == str(tmp_path / "chart")
+
+
+def test_existing_federation_may_have_one_cluster() -> None:
+    assert [dc.name for dc in from_arguments(["aks"], known=["mesh"]).datacenters] == ["aks"]
+    for known, clusters in ((["shop"], ["aks"]), (["mesh"], [])):
+        with pytest.raises(UsageError, match="at least two clusters"):
+            from_arguments(clusters, known=known)
+
+
+WRONG_ARGUMENTS: dict[str, tuple[list[str], dict[str, Any], str, str]] = {
+    "no cluster": ([], {}, "at least two clusters, not 0", "meshkit discover"),
+    "a single cluster": (["aks"], {}, "at least two clusters, not 1", "meshkit discover"),
+    "the same cluster twice": (["aks", "aks"], {}, "cluster aks is given twice", "duplicate"),
+    "one context under two names": (["a=x", "b=x"], {}, "datacenter a already uses context x", "different cluster"),
+    "one name for two contexts": (["a=x", "a=y"], {}, "contexts x and y have the same datacenter name, a", "a-2=y"),
+    "two contexts whose clusters share a name": (
+        ["me@prod", "you@prod"],
+        {},
+        "contexts me@prod and you@prod have the same datacenter name, prod",
+        "prod-2=you@prod",
+    ),
+    "a name with dots": (["prod.eu=x", "b"], {}, 'invalid name "prod.eu"', "use the name prod-eu"),
+    "a name in upper case": (["AKS=x", "b"], {}, 'invalid name "AKS"', "use the name aks"),
+    "a name with an underscore": (["a_b=x", "b"], {}, 'invalid name "a_b"', "use the name a-b"),
+    "a name that is too long": (["a" * 41 + "=x", "b"], {}, "at most 40", "use the name"),
+    "an empty name": (["=x", "b", "c"], {}, '"=x": expected CONTEXT or NAME=CONTEXT', "aks=my-context"),
+    "an empty context": (["a=", "b", "c"], {}, '"a=": expected CONTEXT or NAME=CONTEXT', "aks=my-context"),
+    "an unknown primary": (["a", "b"], {"primary": "c"}, '--primary: there is no datacenter "c"', "a, b"),
+    "two servers": (["a", "b"], {"servers": 2}, "--servers: expected 1, 3 or 5, not 2", ""),
+    "no gateway": (["a", "b"], {"gateways": 0}, "--gateways: expected a whole number from 1 to 20, not 0", ""),
+    "too many gateways": (["a", "b"], {"gateways": 21}, "--gateways: expected a whole number from 1 to 20", ""),
+    "a namespace that is no label": (
+        ["a", "b"],
+        {"namespace": "My_NS"},
+        "--consul-namespace: expected a namespace",
+        "",
+    ),
+    "a namespace that is too long": (["a", "b"], {"namespace": "n" * 64}, "at most 63", ""),
+    "a federation that is no label": (["a", "b"], {"federation": "../x"}, "--federation: expected a name", ""),
+    "a federation without a name": (["a", "b"], {"federation": ""}, "--federation: expected a name", ""),
+    "a chart that is not there": (
+        ["a", "b"],
+        {"chart": "/no/chart"},
+        "--chart: expected light, official, or the directory",
+        "",
+    ),
+    "the home of nobody as a chart": (["a", "b"], {"chart": "~nobody-at-all/x"}, "--chart: expected light", ""),
+    "a version that is not known": (
+        ["a", "b"],
+        {"chart_version": "1.2.0"},
+        "--chart-version: meshkit does not support",
+        "1.9.0 to",
+    ),
+    "a repository that is no URL": (
+        ["a", "b"],
+        {"chart_repo": "hashicorp"},
+        "--chart-repo: expected a URL",
+        "use a URL such as",
+    ),
+    "a repository without TLS": (
+        ["a", "b"],
+        {"chart_repo": "http://charts.example.com"},
+        "--chart-repo: expected a URL that begins with https:// or oci://",
+        "use a URL such as",
+    ),
+    "a repository that looks local": (
+        ["a", "b"],
+        {"chart_repo": "http://localhost.example.com"},
+        "--chart-repo: expected a URL that begins with https:// or oci://",
+        "",
+    ),
+    "a context that moves the cursor": (["a", "b=\x1b[2J"], {}, "expected a kubeconfig context", ""),
+}
+
+
+@pytest.mark.parametrize(
+    ("clusters", "options", "message", "hint"), WRONG_ARGUMENTS.values(), ids=WRONG_ARGUMENTS.keys()
+)
+def test_invalid_argument_is_usage_error(clusters: list[str], options: dict[str, Any], message: str, hint: str) -> None:
+    with pytest.raises(UsageError) as caught:
+        from_arguments(clusters, **options)
+    assert message in caught.value.message
+    assert hint in caught.value.hint
+    assert caught.value.hint
+    assert caught.value.exit_code == 2
+    assert not caught.value.detail
+
+
+def test_all_problems_are_reported() -> None:
+    with pytest.raises(UsageError) as caught:
+        from_arguments(["A=x", "b"], servers=4, primary="c")
+    assert caught.value.message == "arguments: 3 problems"
+    assert [line.partition(":")[0] for line in caught.value.detail.splitlines()] == [
+        "--servers",
+        'invalid name "A"',
+        "--primary",
+    ]
+
+
+def test_error_contains_no_terminal_escapes() -> None:
+    with pytest.raises(UsageError) as caught:
+        from_arguments(["\x1b[2J=x", "b"])
+    assert caught.value.message.isprintable()
+
+
+@pytest.mark.parametrize(
+    "repository", ["https://charts.example.com/x", "oci://r.example.com:5000/c", "http://127.0.0.1:8080"]
+)
+def test_repository_with_tls_or_on_this_machine_is_valid(repository: str) -> None:
+    assert from_arguments(["a", "b"], chart_repo=repository).chart_repo == repository
+
+
+def test_argument_in_another_encoding_is_refused() -> None:
+    with pytest.raises(UsageError, match="the locale's encoding"):
+        from_arguments(["a", "Z\udcfcrich"])
+
+
+OFFICIAL = "{apiVersion: v2, name: consul, version: 1.9.11, appVersion: 1.22.7}"
+
+
+def packed(path: Path, **files: str) -> Path:
+    """Write a chart archive and return its path. In the names of the keyword arguments, ``__`` stands for a slash."""
+    with tarfile.open(path, "w:gz") as archive:
+        for name, text in files.items():
+            member = tarfile.TarInfo(name.replace("__", "/").replace("_yaml", ".yaml"))
+            member.size = len(text.encode())
+            archive.addfile(member, io.BytesIO(text.encode()))
+    return path
+
+
+def test_chart_is_empty_by_default() -> None:
+    federation = from_arguments(["a", "b"])
+    assert (federation.chart, federation.official) == ("", False)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"chart": "hashicorp"}, {"chart_version": "2.0.3"}, {"chart_repo": "oci://r.example/charts"}],
+    ids=["by name", "by version", "by repository"],
+)
+def test_version_or_repository_selects_official_chart(options: dict[str, str]) -> None:
+    assert from_arguments(["a", "b"], **options).official
+
+
+def test_path_to_light_chart_is_detected() -> None:
+    folder = helm_releases.get_charts_directory() / "consul"
+    found = read_chart(str(folder), Path())
+    assert (found.kind, found.path) == ("light", str(folder))
+
+
+def test_archive_of_official_chart_is_read(tmp_path: Path) -> None:
+    inner = "{name: other, version: 9.9.9}"
+    path = packed(tmp_path / "c.tgz", consul__charts__other__Chart_yaml=inner, consul__Chart_yaml=OFFICIAL)
+    assert read_chart("c.tgz", tmp_path) == ChartDescription("hashicorp", str(path), "1.9.11", "1.22.7")
+    federation = from_arguments(["a", "b"], chart=str(path), chart_version="1.9.11")
+    assert (federation.official, federation.chart_path, federation.chart_version) == (True, str(path), "1.9.11")
+
+
+WRONG_CHARTS = {
+    "another chart": ("{name: mysql, version: 1.0.0}", {}, "contains the chart mysql instead of consul"),
+    "a chart of an unknown minor": ("{name: consul, version: 1.2.3}", {}, "contains the official chart 1.2.3, which"),
+    "an empty Chart.yaml": ("", {}, "--chart: expected light, official, or the directory or .tgz of a chart"),
+    "a Chart.yaml that is no YAML": ("{", {}, "Chart.yaml:2: invalid YAML"),
+    "a tag without a value": ("version: !!int", {}, "Chart.yaml:1: the value has an unknown type"),
+    "another version beside it": (OFFICIAL, {"chart_version": "2.0.3"}, "contains version 1.9.11"),
+    "a repository beside it": (OFFICIAL, {"chart_repo": "https://r.example"}, "can't be set for the chart in"),
+}
+
+
+@pytest.mark.parametrize(("text", "options", "line"), WRONG_CHARTS.values(), ids=WRONG_CHARTS.keys())
+def test_unsupported_path_is_reported(tmp_path: Path, text: str, options: dict[str, str], line: str) -> None:
+    path = packed(tmp_path / "c.tgz", consul__Chart_yaml=text)
+    with pytest.raises(UsageError) as raised:
+        from_arguments(["a", "b"], chart=str(path), **options)
+    assert line in raised.value.message
+    assert raised.value.hint
+
+
+@pytest.mark.parametrize(
+    "content", [b"", b"not an archive", b"\x1f\x8b\x08\x00" + b"\0" * 20], ids=["empty", "text", "torn"]
+)
+def test_invalid_archive_is_reported(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "c.tgz").write_bytes(content)
+    with pytest.raises(UsageError, match="expected light, official, or the directory"):
+        from_arguments(["a", "b"], chart=str(tmp_path / "c.tgz"))
+
+
+def test_repository_with_password_is_rejected() -> None:
+    with pytest.raises(UsageError, match="contains no password") as raised:
+        from_arguments(["a", "b"], chart_repo="https://user:hunter2@charts.example")
+    assert "hunter2" not in str(raised.value)

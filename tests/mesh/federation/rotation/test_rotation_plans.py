@@ -1,11 +1,22 @@
-"""Test how the state reveals unfinished rotations."""
+"""Test the choice of the steps of rotations, and how unfinished rotations are recognized."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshkit.mesh.federation.rotation import gossip_rotation, token_rotation
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.rotation import gossip_rotation, rotation_plans, token_rotation
 from meshkit.mesh.federation.state_directory import find_unfinished
+from meshkit.mesh.federation.steps import trust_step
+
+
+@pytest.mark.parametrize("name", rotation_plans.ROTATIONS)
+def test_rotation_leaves_no_outdated_copy_of_state(mesh, name):
+    context = mesh.context()
+
+    runner.run(context, rotation_plans.choose_steps(context, [name]))
+
+    assert list(trust_step.plan(mesh.context())) == []
 
 
 @pytest.mark.parametrize(
