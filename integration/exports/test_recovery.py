@@ -20,7 +20,7 @@ def test_recovered_primary_imports_again_and_its_lost_exports_end(team, exportin
     exporting.meshkit("lab", "down", team.near)
     exporting.meshkit("lab", "up", team.near, *STRICT)
 
-    exporting.meshkit("recover", team.near, "--context", team.near, "--from", backup, "--yes", passphrase)
+    exporting.meshkit("recover", team.near, "--context", team.near, "--backup", backup, "--yes", passphrase)
 
     exporting.meshkit("lab", "load", str(apps.build_image()), f"--cluster={team.near}")
     team.install_in(team.near)

@@ -53,7 +53,7 @@ def test_exposure_survives_loss_and_recovery_of_primary(store, tmp_path):
         assert "keeps its old rules" in lab.meshkit("drain", store.far).stderr
     finally:
         lab.meshkit("lab", "up", store.far, *STRICT)
-    lab.meshkit("recover", store.far, "--context", store.far, "--from", backup, "--yes", *passphrase)
+    lab.meshkit("recover", store.far, "--context", store.far, "--backup", backup, "--yes", *passphrase)
     store.install()
     assert store.list_exposures()["web"]["states"][store.far] == "drained"
     lab.meshkit("undrain", store.far)

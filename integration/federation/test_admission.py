@@ -24,7 +24,7 @@ def target(unfederated: Mesh, cleanup: Cleanup) -> str:
 
 def federate(mesh: Mesh, target: str, *options: str) -> tuple[int, str]:
     """Return the exit code and stderr in one line. Fail if the command has created a Service or a workload."""
-    arguments = ("federate", *mesh.names, "--chart", "light", "--namespace", target, "--gateways", "2", *options)
+    arguments = ("federate", *mesh.names, "--chart", "light", "--consul-namespace", target, "--gateways", "2", *options)
     done = mesh.elsewhere(mesh.lab.state.with_name(target)).meshkit(*arguments, check=False)
     for context in mesh.names:
         assert not mesh.lab.kubectl(

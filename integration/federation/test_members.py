@@ -21,7 +21,7 @@ def joined(federated: Mesh, third: str) -> Iterator[Mesh]:
     federated.meshkit("federate", federated.names[0], third)
     yield federated
     if third in datacenters(federated):
-        federated.meshkit("leave", third, "--unreachable", "--yes", "--keep-secrets")
+        federated.meshkit("leave", third, "--skip", third, "--yes", "--keep-secrets")
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> Non
     assert datacenters(joined) == [*joined.names, member]
 
     before = joined.identity()
-    joined.meshkit("leave", member, "--unreachable", "--yes")
+    joined.meshkit("leave", member, "--skip", member, "--yes")
 
     assert not joined.identity().items() & before.items()
     assert datacenters(joined) == list(joined.names)

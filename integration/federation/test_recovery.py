@@ -85,7 +85,7 @@ def test_lost_primary_is_recovered_in_new_cluster(loss: Loss, expire_certificate
         new = f"{loss.primary}-new"
         mesh.meshkit("lab", "up", new, *STRICT)
         passphrase = ("--ca-passphrase-file", str(loss.backup.with_name("passphrase")))
-        mesh.meshkit("recover", loss.primary, "--context", new, "--from", str(loss.backup), "--yes", *passphrase)
+        mesh.meshkit("recover", loss.primary, "--context", new, "--backup", str(loss.backup), "--yes", *passphrase)
     assert [result for result in results if result != "passed"] == []
     assert len(results) > 100
     assert mesh.intentions() == intentions

@@ -37,7 +37,7 @@ class FluxRepository:
         """Write the files for Flux to the repository."""
         url = f"http://127.0.0.1:{GIT_PORT}/{self.path.name}/.git"
         options = (f"--repo-url={url}", f"--repo-path={FOLDER}", f"--repo-branch={BRANCH}")
-        self.lab.meshkit("render", "--as=flux", *options, f"--output-dir={self.path / FOLDER}", *arguments)
+        self.lab.meshkit("render", "--format=flux", *options, f"--output-dir={self.path / FOLDER}", *arguments)
 
     def publish(self) -> None:
         """Commit, apply each cluster's whole folder, and wait until all releases have succeeded or failed."""

@@ -57,7 +57,7 @@ def test_terraform_output_installs_federation(unfederated: Mesh, tmp_path: Path)
         subprocess.run([*command, *arguments], env=settings | {"PATH": os.defpath}, check=True)
 
     mesh.stop_at(AWAITED, signal.SIGKILL, "federate", "--gitops", *mesh.names)
-    mesh.meshkit("render", "--as", "terraform", "--output-dir", str(tmp_path / "tree"))
+    mesh.meshkit("render", "--format", "terraform", "--output-dir", str(tmp_path / "tree"))
     with mesh.lab.switched("--open-api-server"):
         tofu("init")
         try:

@@ -1,4 +1,4 @@
-"""Let Flux's own controllers install, update and remove what ``meshkit render --as flux`` writes."""
+"""Let Flux's own controllers install, update and remove what ``meshkit render --format flux`` writes."""
 
 from __future__ import annotations
 

@@ -151,7 +151,7 @@ def test_lost_primary_is_recovered_in_new_cluster(official: Official, backup: tu
     official.meshkit("lab", "down", primary)
     official.meshkit("lab", "up", primary, *WAN, *FIREWALL)
     official.meshkit("lab", "load", *map(str, official.has.images), "--cluster", primary)
-    official.meshkit("recover", PRIMARY, "--context", primary, "--from", *backup)
+    official.meshkit("recover", PRIMARY, "--context", primary, "--backup", *backup)
     assert read_indexes() == before
     assert list_intentions(official, PRIMARY) == intentions
     assert apps.CLIENT not in query(official, PRIMARY, "/v1/catalog/services")

@@ -75,7 +75,7 @@ def remove(sandbox, **variables):
 
 def test_rendered_modules_are_valid(sandbox):
     sandbox.describe(CLUSTERS | {"2nd": CLUSTERS["azure"] | {"tags": {"price": "${high}"}}})
-    sandbox.run("meshkit", "render", "--as", "infrastructure", "-f", "mesh.yaml", "--output-dir", "root")
+    sandbox.run("meshkit", "render", "--format", "infrastructure", "-f", "mesh.yaml", "--output-dir", "root")
     sandbox.run("tofu", "-chdir=root", "fmt", "-check", "-recursive")
     sandbox.run("tofu", "-chdir=root", "init")
     assert json.loads(sandbox.run("tofu", "-chdir=root", "validate", "-json"))["diagnostics"] == []

@@ -65,7 +65,7 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     own = installed_agents.load_values(values) if values else None
     session = choice.connect_to_agents(caller).require_all()
     names = [each.name for each in session.clusters]
-    loaded = probe_schedules.load_schedule(caller, file, names, by)
+    loaded = probe_schedules.load_schedule(file, names, by)
     wanted = [plain_settings.adapt_spec(spec, names) for spec in loaded.entries]
     loaded = replace(loaded, entries=wanted)
     node_schedules.require_permissions(session, wanted)

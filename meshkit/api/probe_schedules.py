@@ -9,7 +9,6 @@ from functools import cache, partial
 
 from meshkit.api import exposure_probes
 from meshkit.api.operation_results import Result
-from meshkit.base.compatibility.command_line import create_notifier
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
@@ -38,7 +37,7 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
         with caller.connect(found, state) as reading:
             return exposure_probes.read_federation(reading)
 
-    loaded = load_schedule(caller, file, names, by, partial(exposure_probes.expand_entry, read_federation))
+    loaded = load_schedule(file, names, by, partial(exposure_probes.expand_entry, read_federation))
     wanted = loaded.entries
 
     def ask() -> None:
@@ -60,15 +59,9 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
     return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
 
 
-def load_schedule(
-    caller: Caller, file: str, names: Sequence[str], by: str, expand: probes_file.Expand = dict
-) -> ScheduleSpec:
+def load_schedule(file: str, names: Sequence[str], by: str, expand: probes_file.Expand = dict) -> ScheduleSpec:
     """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
-    loaded = (
-        probes_file.load(file, names, create_notifier(caller.say), expand)
-        if file
-        else ScheduleSpec((probes_file.DEFAULT,))
-    )
+    loaded = probes_file.load(file, names, expand) if file else ScheduleSpec((probes_file.DEFAULT,))
     return replace(loaded, entries=probes_file.apply_by(loaded.entries, by))
 
 

@@ -13,8 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Observer, Progress, ignore
 from meshkit.cli import completion, console, output_filter
@@ -85,7 +83,7 @@ def capture(
     options: CaptureOptions,
     connections: Annotated[
         bool,
-        typer.Option(*get_spellings("--details"), help="Also list each connection. JSON output always contains them."),
+        typer.Option("--details", help="Also list each connection. JSON output always contains them."),
     ] = False,
     output: Output = "table",
     federation: ExistingFederation,
@@ -167,7 +165,7 @@ def show_result(result: Result, form: str, *, connections: bool) -> None:
     from meshkit.report import capture_output
 
     if form == "json":
-        console.print_json(add_old_fields("capture", capture_output.as_json(result)))
+        console.print_json(capture_output.as_json(result))
         return
     for table in capture_output.as_tables(result, connections=connections):
         console.print_table(*table)

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.cli import console, exit_codes
 from meshkit.cli.command_classes import App
@@ -141,7 +140,7 @@ def _show_deep(found: DoctorReport, output: str) -> None:
     from meshkit.report import trace_output
 
     if output == "json":
-        console.print_json(add_old_fields("check --deep", trace_output.issues_as_json(found)))
+        console.print_json(trace_output.issues_as_json(found))
     else:
         console.print_text(trace_output.issues_as_text(found))
     exit_codes.exit_unless_healthy(

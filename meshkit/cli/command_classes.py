@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import copy
 import inspect
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import MISSING, fields, is_dataclass
 from difflib import get_close_matches
-from functools import partial, wraps
+from functools import wraps
 from itertools import takewhile
 from typing import Any, get_type_hints
 
@@ -16,7 +15,6 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.models import CommandFunctionType
 
-from meshkit.base.compatibility import command_line
 from meshkit.base.errors import UsageError
 from meshkit.cli import mistakes
 
@@ -79,8 +77,6 @@ class Group(TyperGroup):
         if ctx.resilient_parsing:
             return list(super().parse_args(ctx, args))
         if ctx.parent is None:
-            notify = command_line.create_notifier(partial(typer.echo, err=True))
-            args = command_line.translate(args, partial(_get_options, ctx), notify)
             ctx.meta[mistakes.WORDS] = tuple(args)
         if not args and not self.invoke_without_command:
             typer.echo(ctx.get_help())
@@ -153,14 +149,6 @@ class App(typer.Typer):
         return _expand_before(super().callback(**settings))
 
 
-def _get_options(ctx: Any, path: Sequence[str]) -> dict[str, int]:
-    """Return the options of a subcommand of the context's command, and their numbers of values."""
-    for name in path:
-        command = ctx.command.get_command(ctx, name)
-        ctx = command.context_class(command, info_name=name, parent=ctx)
-    return mistakes.list_options(ctx)
-
-
 def _has_options(ctx: Any) -> bool:
     """Return whether the command line has options of the context's command, except the shared ones."""
     return any(getattr(ctx.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in ctx.params)
@@ -215,18 +203,11 @@ def _add_shared(ctx: Any, params: Sequence[Any]) -> list[Any]:
     return [*params[:-1], *shared, *params[-1:]]
 
 
-def hide_old_spellings(param: Any) -> Any:
-    """Return a copy of a parameter that has only today's names."""
-    shown = copy.copy(param)
-    shown.opts = [name for name in param.opts if name not in command_line.SPELLINGS.get(param.opts[0], ())]
-    return shown
-
-
 def _format_params(command: Any, ctx: Any, formatter: Any) -> None:
     arguments = []
     options = []
     for param in command.get_params(ctx):
-        if record := hide_old_spellings(param).get_help_record(ctx):
+        if record := param.get_help_record(ctx):
             name, text = record
             text = _EXTRA.sub(lambda match: f" ({match[1]})." if match[1] else ".", text)
             if param.param_type_name == "argument":

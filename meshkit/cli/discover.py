@@ -6,7 +6,6 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.cli import console, terminal
 from meshkit.cli.command_classes import App
@@ -20,7 +19,7 @@ def discover(
     *,
     tag: Tags = None,
     namespace: Annotated[
-        str, typer.Option(*get_spellings("--consul-namespace"), metavar="NAMESPACE", help="Consul's namespace.")
+        str, typer.Option("--consul-namespace", metavar="NAMESPACE", help="Consul's namespace.")
     ] = DEFAULT_NAMESPACE,
     timeout: Annotated[str, typer.Option(metavar="TIME", help="Timeout for each cluster.")] = "20s",
     output: Output = "table",

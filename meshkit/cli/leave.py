@@ -29,9 +29,6 @@ def leave(
     *,
     skip: Skip = None,
     skip_unreachable: SkipUnreachable = False,
-    unreachable: Annotated[
-        bool, typer.Option("--unreachable", hidden=True, help="Earlier spelling of --skip for each datacenter.")
-    ] = False,
     keep_secrets: Annotated[
         bool, typer.Option("--keep-secrets", help="Don't replace the CAs, the gossip key and the ACL tokens.")
     ] = False,
@@ -58,7 +55,7 @@ def leave(
     """
     result = federation.mesh(yes=yes, timeout=timeout, passphrase_file=ca_passphrase_file).leave(
         *datacenters,
-        skip=datacenters if unreachable else skip or (),
+        skip=skip or (),
         skip_unreachable=skip_unreachable,
         keep_secrets=keep_secrets,
         dry_run=change.dry_run,

@@ -73,7 +73,7 @@ def check_option_order(ctx: Any, args: Sequence[str]) -> None:
         if not path:
             continue
         accepted = _list_accepted_options(inner)
-        options = _split_options(args[:position], list_options(ctx) | accepted)
+        options = _split_options(args[:position], _list_options(ctx) | accepted)
         moved = [word for name, words in options if name in accepted for word in words]
         kept = [word for name, words in options if name not in accepted for word in words]
         if moved:
@@ -88,7 +88,7 @@ def check_option_order(ctx: Any, args: Sequence[str]) -> None:
 def check_file(ctx: Any, arguments: Sequence[str]) -> None:
     """Raise UsageError if the only argument is a YAML file, which the command takes only with ``-f``."""
     words = ctx.meta.get(WORDS, ())
-    counts = list_options(ctx)
+    counts = _list_options(ctx)
     if "-f" not in counts or {"-f", "--file"} & set(words):
         return
     match arguments:
@@ -131,7 +131,7 @@ def _format_command(ctx: Any, end: Sequence[str], replacement: Sequence[str]) ->
     return _join(ctx, [*words[: len(words) - len(end)], *replacement])
 
 
-def list_options(ctx: Any) -> dict[str, int]:
+def _list_options(ctx: Any) -> dict[str, int]:
     """Return the options of the context's command, and their numbers of values."""
     options = [param for param in ctx.command.get_params(ctx) if param.param_type_name == "option"]
     return {name: 0 if each.is_flag else each.nargs for each in options for name in (*each.opts, *each.secondary_opts)}
@@ -139,7 +139,7 @@ def list_options(ctx: Any) -> dict[str, int]:
 
 def list_arguments(ctx: Any, args: Sequence[str]) -> list[str]:
     """Return the words that are neither options nor their values."""
-    counts = list_options(ctx)
+    counts = _list_options(ctx)
     return [
         word
         for before, word in zip(("", *args), args, strict=False)
@@ -163,7 +163,7 @@ def _list_accepted_options(ctx: Any) -> dict[str, int]:
     """Return the options of a command, or those of the subcommand that it runs by default."""
     if default := getattr(ctx.command, "default_command", ""):
         _, ctx = _find_command(ctx, [default])
-    return list_options(ctx)
+    return _list_options(ctx)
 
 
 def _split_options(words: Sequence[str], counts: Mapping[str, int]) -> list[tuple[str, Sequence[str]]]:
@@ -203,7 +203,7 @@ def _is_in_context_name(word: str) -> bool:
 def _list_known_options(ctx: Any, words: Sequence[str]) -> set[str]:
     """Return the options of meshkit itself, and of the commands that a command line names."""
     ctx = ctx.find_root()
-    known = set(list_options(ctx))
+    known = set(_list_options(ctx))
     for word in words:
         _, ctx = _find_command(ctx, [word])
         known.update(_list_accepted_options(ctx))

@@ -7,7 +7,6 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.files.inputs import read_passphrase
 from meshkit.cli import completion, terminal
 from meshkit.cli.command_classes import App
@@ -29,9 +28,7 @@ def recover(
             metavar="CONTEXT", help="Kubeconfig context of the new cluster.", autocompletion=completion.contexts
         ),
     ],
-    file: Annotated[
-        Path, typer.Option(*get_spellings("--backup"), metavar="FILE", help="File created with meshkit backup.")
-    ],
+    file: Annotated[Path, typer.Option("--backup", metavar="FILE", help="File created with meshkit backup.")],
     execution: ExecutionOptions,
     ca_passphrase_file: BackupPassphraseFile = None,
 ) -> None:

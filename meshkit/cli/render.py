@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command_classes import App
@@ -29,9 +28,7 @@ class FileOptions:
 
     form: Annotated[
         Form | None,
-        typer.Option(
-            *get_spellings("--format"), help="Format of the files (default: values, objects and names of Secrets)."
-        ),
+        typer.Option("--format", help="Format of the files (default: values, objects and names of Secrets)."),
     ] = None
     output_dir: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Directory for the files to commit to Git, without Secrets.")

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.cli import completion, terminal
 
 if TYPE_CHECKING:
@@ -86,7 +85,7 @@ class ExistingFederation:
     namespace: Annotated[
         str,
         typer.Option(
-            *get_spellings("--consul-namespace"),
+            "--consul-namespace",
             metavar="NAMESPACE",
             help="Consul's namespace, if you use --context (default: consul).",
         ),
@@ -144,7 +143,7 @@ class FederationSettings:
     namespace: Annotated[
         str,
         typer.Option(
-            *get_spellings("--consul-namespace"),
+            "--consul-namespace",
             metavar="NAMESPACE",
             help="Kubernetes namespace for Consul (default: consul).",
         ),

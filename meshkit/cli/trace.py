@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import completion, console, exit_codes, terminal
 from meshkit.cli.command_classes import App, Command
@@ -125,9 +123,7 @@ class PlainOptions:
     watch: Annotated[
         bool, typer.Option("--watch", help="Repeat the request until it fails or is slow, then diagnose.")
     ] = False
-    duration: Annotated[
-        str, typer.Option(*get_spellings("--for"), metavar="TIME", help="Longest time to watch (default: 24h).")
-    ] = ""
+    duration: Annotated[str, typer.Option("--for", metavar="TIME", help="Longest time to watch (default: 24h).")] = ""
     idle: Annotated[str, typer.Option(metavar="TIME", help="Pause after which a connection must still work.")] = ""
     connections: Annotated[
         int | None, typer.Option(metavar="N", help="Connections to hold open at once, to find limits of NAT gateways.")
@@ -215,7 +211,7 @@ def _print(diagnosis: Diagnosis, output: str) -> None:
     from meshkit.report.html.trace_page import as_html
 
     if output == "json":
-        console.print_json(add_old_fields("trace", trace_output.as_json(diagnosis)))
+        console.print_json(trace_output.as_json(diagnosis))
     elif output == "html":
         typer.echo(as_html(diagnosis))
     else:

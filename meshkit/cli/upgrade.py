@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
 from meshkit.cli.command_classes import App
@@ -83,7 +82,7 @@ def _show(result: Result, execution: ExecutionOptions) -> None:
     rotations = [change for step in result.steps if step.name == ROTATIONS for change in step.changes]
     if execution.output == "json":
         found = upgrade_output.as_json(federation, moves, rotations, done=not execution.dry_run)
-        console.print_json(add_old_fields("upgrade", found))
+        console.print_json(found)
     elif execution.dry_run:
         typer.echo("\n".join(upgrade_output.as_text(federation, moves, rotations)))
     else:

@@ -156,7 +156,7 @@ DENIED_RESOURCE = re.compile(r'cannot \w+ resource "([^"]+)"')
 
 def issues_as_text(report: DoctorReport) -> str:
     """Return the issues with their fixes as text, most severe first, and a summary."""
-    return "\n".join(_format_issue(report))
+    return "\n".join(_format_report(report))
 
 
 def issues_as_json(report: DoctorReport) -> dict[str, Any]:
@@ -171,9 +171,9 @@ def issues_as_json(report: DoctorReport) -> dict[str, Any]:
     }
 
 
-def _format_issue(report: DoctorReport) -> Iterator[str]:
+def _format_report(report: DoctorReport) -> Iterator[str]:
     for issue in report.issues:
-        yield from _issue_as_json(issue)
+        yield from _format_issue(issue)
     if report.unavailable:
         yield "these items could not be checked:"
         yield from _list_unavailable(report)
@@ -192,7 +192,7 @@ def _list_unavailable(report: DoctorReport) -> Iterator[str]:
         yield f"  {len(denied)} items need permissions for {resources}; --output json lists them"
 
 
-def _issue_as_json(issue: Issue) -> Iterator[str]:
+def _format_issue(issue: Issue) -> Iterator[str]:
     where = f"{issue.datacenter}: " if issue.datacenter else ""
     yield f"{SIGNS[issue.severity]} {where}{issue.code}: {issue.fact}"
     yield f"    evidence: {issue.text}"

@@ -260,3 +260,20 @@ def test_marks_are_colored_on_terminal(capsys: pytest.CaptureFixture[str], monke
     monkeypatch.setattr(console.settings, "no_color", False)
     console.print_text(text)
     assert capsys.readouterr().out == "  \x1b[32m✔\x1b[0m a\n\x1b[31m✘\x1b[0m b ✘\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("doctor", "no such command 'doctor'"),
+        ("destroy --yes aks", "unexpected extra argument"),
+        ("destroy --yes -n other", "no such option: -n"),
+        ("leave eks --yes --unreachable", "no such option: --unreachable"),
+        ("intentions --remove web api", "no such option: --remove"),
+        ("federate aks eks --timeout 600", "use a duration such as"),
+    ],
+)
+def test_removed_form_is_a_usage_error(meshkit: Meshkit, line: str, error: str) -> None:
+    result = meshkit(*line.split())
+    assert (result.code, result.out) == (2, "")
+    assert error in result.err

@@ -97,7 +97,7 @@ def test_lost_primary_is_recovered_in_a_new_cluster(
     meshkit: Meshkit, mesh: FakeFederation, file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lose_primary(mesh, monkeypatch)
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 0, result.err
     identity = mesh.state.identity()
     assert identity
@@ -133,7 +133,9 @@ def test_newest_secrets_are_used(
         (mesh.state.path / name).write_bytes(content)
     if is_lost:
         lose_primary(mesh, monkeypatch)
-    result = meshkit(*(["recover", "aks", "--context", "new-aks", "--from"] if is_lost else ["restore"]), path, "--yes")
+    result = meshkit(
+        *(["recover", "aks", "--context", "new-aks", "--backup"] if is_lost else ["restore"]), path, "--yes"
+    )
     assert result.code == 0, result.err
     assert mesh.state.secrets() == new
     assert mesh.state.has_ca_key()
@@ -144,7 +146,7 @@ def test_another_machine_can_finish_recovery(
 ) -> None:
     lose_primary(mesh, monkeypatch)
     mesh.wan.cut("aks", "eks")
-    recover = ("recover", "aks", "--context", "new-aks", "--from", file, "--yes", "--timeout", "1s")
+    recover = ("recover", "aks", "--context", "new-aks", "--backup", file, "--yes", "--timeout", "1s")
     assert meshkit(*recover).code != 0
     mesh.wan.heal("aks", "eks")
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
@@ -160,7 +162,7 @@ def test_primary_can_be_recovered_from_outdated_backup(
     newest = mesh.state.identity()
     lose_primary(mesh, monkeypatch)
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 0, result.err
     assert "the other clusters have newer settings than the backup" in result.err
     identity = mesh.state.identity()
@@ -194,7 +196,7 @@ def test_recovery_uses_new_clusters_load_balancer(
     datacenters = tuple(replace(dc, platform="aks", load_balancer="azure") for dc in mesh.federation.datacenters)
     mesh.state.save_identity(replace(mesh.federation, datacenters=datacenters))
     lose_primary(mesh, monkeypatch)
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 0, result.err
     identity = mesh.state.identity()
     assert identity
@@ -217,7 +219,7 @@ def test_ca_key_and_backup_can_have_different_passphrases(
     path = str(tmp_path / "mesh.backup")
     assert meshkit("backup", path, *options).code == 0
     lose_primary(mesh, monkeypatch)
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", path, "--yes", *options)
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", path, "--yes", *options)
     assert result.code == 0, result.err
 
 
@@ -229,7 +231,7 @@ def test_rejected_login_is_no_lost_cluster(
 
     mesh.add_cluster("new-aks")
     monkeypatch.setattr(clients, "open_unasked", reject)
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 1
     assert "aks: your login was rejected" in result.err
     assert "kubectl config delete-context aks" in result.err
@@ -237,7 +239,7 @@ def test_rejected_login_is_no_lost_cluster(
 
 def test_running_cluster_is_not_replaced(meshkit: Meshkit, mesh: FakeFederation, file: str) -> None:
     mesh.clusters["new-aks"] = mesh.clusters["aks"]
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 2
     assert "can't recover datacenter aks: its cluster aks still responds" in result.err
 

@@ -59,7 +59,7 @@ def saved_file(path: Path) -> Path:
 
 def test_capture_writes_table_and_file_without_payload(meshkit: Meshkit, mesh: FakeFederation, tmp_path: Path) -> None:
     file = tmp_path / "x.pcap"
-    result = meshkit("capture", "aks", "--for", "1s", "-w", str(file), "--connections")
+    result = meshkit("capture", "aks", "--for", "1s", "-w", str(file), "--details")
     assert result.code == 0, result.err
     assert re.search(r"^out  service backend in aks +1 ", result.out, re.MULTILINE)
     assert re.search(r"gateway of eks:443|10\.0\.0\.2:443", result.out)
@@ -78,7 +78,6 @@ def test_capture_as_json(meshkit: Meshkit, mesh: FakeFederation) -> None:
     assert (document["source"], document["lost"]) == ("aks", 3)
     assert [each["sni"] for each in document["connections"]] == [BACKEND]
     assert document["losses"] == {"kernel": 3, "buffer": 0}
-    assert document["destinations"][0]["way"] == document["destinations"][0]["direction"]
 
 
 def test_ctrl_c_prints_result_and_exits_with_0(

@@ -110,7 +110,7 @@ def test_unreachable_datacenters_leave_together(meshkit: Meshkit, world: FakeFed
         world.clusters[name].faults.unreachable = True
         world.wan.cut(name, "aks")
         world.wan.cut(name, "eks")
-    result = meshkit("leave", "gke", "doks", "--unreachable", "--yes")
+    result = meshkit("leave", "gke", "doks", "--skip", "gke", "--skip", "doks", "--yes")
     assert (result.code, result.out) == (0, "removed gke, doks from federation mesh\n"), result.err
 
 

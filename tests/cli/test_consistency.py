@@ -12,9 +12,7 @@ from fakes import dns, read_only
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases
 from meshkit import Fleet, Mesh
-from meshkit.base.compatibility.command_line import SPELLINGS
 from meshkit.cli.app import app
-from meshkit.cli.command_classes import hide_old_spellings
 from meshkit.mesh.federation import backup_archive, runner
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
@@ -114,7 +112,7 @@ def tree():
 
 def list_options(command):
     """Return the options that the help shows, by each of their names."""
-    shown = [hide_old_spellings(each) for each in command.params if each.param_type_name == "option"]
+    shown = [each for each in command.params if each.param_type_name == "option"]
     return {name: each for each in shown if not each.hidden for name in each.opts}
 
 
@@ -166,30 +164,6 @@ def test_commands_that_find_a_federation_accept_its_namespace(tree):
     finding = {name for name in tree if "--federation" in list_options(tree[name])}
     # deploy finds its federation only by name, and its --context selects the clusters of a release.
     assert {name for name in finding if "--consul-namespace" not in list_options(tree[name])} == {"deploy apply"}
-
-
-@pytest.mark.parametrize(
-    ("name", "line", "new"),
-    [
-        ("recover", "aks --context new {} file", "--backup"),
-        ("destroy", "{} other", "--consul-namespace"),
-        ("federate", "{} other", "--consul-namespace"),
-        ("capture", "aks {}", "--details"),
-        ("trace", "a b {} 1h", "--for"),
-        ("render", "{} flux", "--format"),
-        ("probe run", "{} web", "--identity"),
-    ],
-)
-def test_old_spelling_works_but_is_not_in_help(tree, meshkit, name, line, new):
-    def parse(option):
-        return tree[name].make_context(name, line.format(option).split()).params
-
-    for old in SPELLINGS[new]:
-        assert parse(old) == parse(new)
-        result = meshkit(*f"{name} {line.format(old)} --help".split())
-        assert (result.code, result.err) == (0, "")
-        assert new in result.out
-        assert old not in result.out.replace(",", " ").split()
 
 
 @pytest.mark.parametrize("name", CHANGING)

@@ -57,7 +57,7 @@ ARGUMENTS = {
     "backup create": "new.backup",
     "backup inspect": "input",
     "restore": "input --yes",
-    "recover": "eks --context eks --from input --yes",
+    "recover": "eks --context eks --backup input --yes",
     "leave": "eks --yes",
     "destroy": "--yes",
     "ca export": "new.key",

@@ -179,7 +179,7 @@ def test_old_backup_recovers_primary_without_ca_key(meshkit, mesh, tmp_path, mon
     assert meshkit("backup", file).code == 0
     let_years_pass(mesh, 3)
     lose_primary(mesh, monkeypatch)
-    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    result = meshkit("recover", "aks", "--context", "new-aks", "--backup", file, "--yes")
     assert result.code == 0, result.err
     assert certs.inspect(secret_text(mesh.clusters["aks"].get(SERVER), "tls.crt")).not_after > mesh.clock.now()
     assert read_keys(mesh) == keys

@@ -253,7 +253,7 @@ def test_unreadable_history_is_refused(fleet, patch, text):
 @pytest.mark.parametrize("form", ["flux", "argocd"])
 def test_render_needs_no_cluster_and_refuses_secrets(fleet, golden, form):
     Path("kubeconfig").unlink()
-    line = f"render -f app.yaml --as {form} --repo-url https://git.example/apps.git"
+    line = f"render -f app.yaml --format {form} --repo-url https://git.example/apps.git"
     fleet.write("${cluster.cloud}", placement={"tags": {"env": "test"}})
     golden(f"deploy-{form}.yaml", fleet.run(line))
     assert fleet.run(f"{line} --output-dir out").split() == [f"out/gke/{form}.yaml", "out/charts/backend"]

@@ -134,7 +134,7 @@ def test_second_plan_with_new_deletion_needs_second_confirmation(fleet):
 
 def test_render_suggests_both_files_for_empty_one(fleet):
     Path("app.yaml").write_text("")
-    said = fleet.run("render -f app.yaml --as flux", 2)
+    said = fleet.run("render -f app.yaml --format flux", 2)
     assert "for an app.yaml" in said
     assert "For a mesh.yaml" in said
 

@@ -12,6 +12,7 @@ import yaml
 
 from base.platforms import nodes
 from fakes.federation import FakeFederation
+from meshkit.cli import completion
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
 
@@ -211,3 +212,23 @@ def test_invalid_arguments_are_refused(meshkit: Meshkit, arguments: list[str], e
 
 def test_timeout_must_be_positive(meshkit: Meshkit) -> None:
     assert meshkit("discover", "--timeout", "0").code == 2
+
+
+@pytest.mark.usefixtures("world")
+@pytest.mark.parametrize(("variable", "folder"), [("MESHKIT_CONFIG_DIR", "."), ("XDG_CONFIG_HOME", "meshkit")])
+def test_tags_yaml_selects_clusters(
+    meshkit: Meshkit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, folder: str
+) -> None:
+    contexts = [{"name": name, "context": {"cluster": name}} for name in ("aks", "eks")]
+    (tmp_path / "kubeconfig").write_text(json.dumps({"contexts": contexts}))
+    monkeypatch.delenv("MESHKIT_CONFIG_DIR")
+    monkeypatch.setenv(variable, str(tmp_path))
+    path = tmp_path / folder / "tags.yaml"
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("eks: {team: payments, region: moon}\n")
+    (found,) = json.loads(meshkit("discover", "--tag", "team=payments", "-o", "json").out)
+    assert (found["context"], found["tags"]["region"]) == ("eks", "moon")
+    assert completion.tags("te") == ["team=payments"]
+    path.write_text("eks:\n  team: [a]\n")
+    assert "tags.yaml:2: eks.team: expected a string" in meshkit("discover").err
+    assert completion.tags("te") == []

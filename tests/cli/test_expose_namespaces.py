@@ -258,7 +258,7 @@ def test_recover_creates_only_namespaces_of_used_exposures_in_new_cluster(run, w
     monkeypatch.setattr(clients, "open_unasked", lambda _: lost)
     monkeypatch.setattr(clients, "open_clusters", open_clusters)
 
-    said = run("recover aks --context new-aks --from mesh.backup --yes").err
+    said = run("recover aks --context new-aks --backup mesh.backup --yes").err
 
     assert sorted(re.findall(r"created namespace (\w+) for", said)) == ["shop", "web"]
     assert world.clusters["aks"].find(Ref("Deployment", PROXY, "web"))

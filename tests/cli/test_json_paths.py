@@ -41,7 +41,7 @@ COMMANDS = {
     "intentions delete web api": "allow web api",
     "leave eks --dry-run": "",
     "probe schedule --dry-run": "",
-    "render --as values": "",
+    "render --format values": "",
     "restore file --dry-run": "backup create file",
     "rotate gossip-key": "",
     "rotate gossip-key --dry-run": "",
@@ -62,7 +62,7 @@ def check_paths(meshkit: Meshkit, command: str) -> None:
         lists[command] = lists.get(command, set()) | found
         surface.write_list(LIST, lists)
     assert found
-    assert lists[command] - found == set(), "keep these fields, for example in meshkit/base/compatibility"
+    assert lists[command] - found == set(), "keep these fields"
     assert found - lists[command] == set(), f"MESHKIT_UPDATE_GOLDEN=1 adds these fields to {LIST.name}"
 
 

@@ -233,7 +233,6 @@ def test_schedule_list_merges_equal_entries(meshkit: Meshkit, probing: Probing) 
     ]
     document = json.loads(meshkit("probe", "schedule", "list", "-o", "json").out)
     assert document["eks"][1]["target"] == {"host": "db.example", "port": 5432}
-    assert document["eks"][0]["rungs"] == document["eks"][0]["layers"]
     del probing.scheduled["eks"]
     out = meshkit("probe", "schedule", "list").out
     assert out.endswith("datacenters that are unreachable or have no schedule: eks\n")
@@ -293,3 +292,8 @@ def test_completion(probing: Probing) -> None:
 
 def test_example_expectations_are_valid() -> None:
     assert [condition.text for condition in expect.parse("p99<120ms, loss<0.1%")] == ["p99<120ms", "loss<0.1%"]
+
+
+def test_watch_refuses_rate_with_interval(meshkit: Meshkit) -> None:
+    assert "--rate: 0 is out of range" in meshkit("probe", "watch", "--rate", "0").err
+    assert "can't be combined" in meshkit("probe", "watch", "--rate", "5", "--interval", "1s").err

@@ -45,7 +45,6 @@ def test_every_format_contains_results(form: Form, capsys: pytest.CaptureFixture
     assert printed.err == ""
     if form == "json":
         assert json.loads(printed.out)["series"][0]["failed"] == 1
-        assert json.loads(printed.out)["holds"] == json.loads(printed.out)["succeeded"]
     elif form == "junit":
         assert ET.fromstring(printed.out).tag == "testsuites"  # noqa: S314 - our own output
     elif form == "csv":

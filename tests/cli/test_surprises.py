@@ -12,7 +12,6 @@ from meshkit.mesh.federation import runner
         ("deny frontend backend", "deny frontend api", "no effect on the exposure shop/backend"),
         ("destroy --skip aks --skip eks", "destroy", "this machine loses the CA key"),
         ("leave eks --skip eks", "leave eks", "keeps Consul and its data"),
-        ("leave eks --lost", "leave eks", "--lost is deprecated; use --skip NAME"),
         ("destroy --consul-namespace other", "destroy --consul-namespace consul", "not in namespace other"),
         ("federate aks eks --consul-namespace other", "federate aks eks", "create a new one: meshkit destroy"),
     ],

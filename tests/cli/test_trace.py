@@ -81,7 +81,7 @@ def test_trace_finds_unregistered_source(meshkit: Meshkit, mesh: FakeFederation)
 
     assert result.code == 1, result.err
     assert json.loads(result.out)["cause"]["code"] == "source_not_registered"
-    assert json.loads(result.out)["cause"]["remedy"]
+    assert json.loads(result.out)["cause"]["fix"]
 
 
 def test_explain_needs_no_federation(meshkit: Meshkit) -> None:
@@ -139,8 +139,7 @@ def test_deep_check_exits_with_1_if_a_path_is_broken(meshkit: Meshkit, mesh: Fak
     assert result.code == 1, result.err
     if form == "json":
         found = json.loads(result.out)
-        assert found["healthy"] is found["well"] is False
-        assert found["ailments"][0]["weight"] == "breaks"
+        assert found["healthy"] is False
         assert found["issues"][0]["severity"] == "error"
         assert all(issue["fix"] for issue in found["issues"])
     else:

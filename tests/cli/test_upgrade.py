@@ -51,7 +51,6 @@ def test_upgrade_prints_plan_and_result(meshkit: Meshkit) -> None:
     again = meshkit("upgrade", "--consul-version", "1.22.8", "--output", "json")
     found = json.loads(again.out)
     assert (found["done"], [dc["up_to_date"] for dc in found["datacenters"]]) == (True, [True, True])
-    assert [dc["there"] for dc in found["datacenters"]] == [True, True]
     assert found["datacenters"][0]["from"]["consul"] == "1.22.8"
 
 

@@ -15,7 +15,7 @@ import typer
 
 import meshkit
 from meshkit.base import errors
-from meshkit.base.compatibility import command_line, documents, metrics
+from meshkit.base.compatibility import documents, metrics
 from meshkit.cli.app import app
 from meshkit.deploy import release, strategy
 from meshkit.diagnosis.health.health_evaluator import CHECKS
@@ -34,7 +34,7 @@ DOCUMENTS = {
     "capture": "report/capture_output.py report/capture_output.py:parts",
     "certificates": "cli/certificates.py",
     "check": "base/model/federation_state.py:CheckResult",
-    "check --deep": "report/trace_output.py report/trace_output.py:finding_as_json",
+    "check --deep": "report/trace_output.py:issues_as_json report/trace_output.py:finding_as_json",
     "deploy": "deploy/outcomes.py:Rollout deploy/outcomes.py:ClusterChange",
     "deploy history": "deploy/outcomes.py:HistoryEntry",
     "deploy status": "deploy/outcomes.py:ReleaseStatus",
@@ -44,8 +44,8 @@ DOCUMENTS = {
     "expose list": "api/operation_results.py:ExposedService",
     "expose proxies": "api/operation_results.py:NamespaceProxies",
     "failover list": "base/model/federation_state.py:ServiceFailover",
-    "federate": "report/plan_output.py base/model/changes.py:Change",
-    "federate --adopt": "report/plan_output.py",
+    "federate": "report/plan_output.py:as_json report/plan_output.py:result_as_json base/model/changes.py:Change",
+    "federate --adopt": "report/plan_output.py:comparison_as_json",
     "intentions": "cli/intentions.py",
     "lab": "cli/lab.py",
     "probe": "report/probes/probe_formats.py probes/probe_report.py:TargetStatus",
@@ -53,7 +53,8 @@ DOCUMENTS = {
     "render": "cli/render.py",
     "rotate": "cli/rotate.py",
     "status": "report/status_output.py",
-    "trace": "report/trace_output.py diagnosis/trace/engine/trace_result.py:HopResult",
+    "trace": "report/trace_output.py:as_json report/trace_output.py:finding_as_json "
+    "diagnosis/trace/engine/trace_result.py:HopResult",
     "traffic": "report/traffic_output.py",
     "upgrade": "report/upgrade_output.py",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",
@@ -73,13 +74,11 @@ MAPPINGS = {
     "names",
     "phases_s",
     "reasons",
-    "sick",
     "skipped",
     "states",
     "tags",
     "unavailable",
     "unhealthy",
-    "unseen",
     "values",
 }
 """Fields whose keys are data."""
@@ -94,8 +93,6 @@ def find_all() -> dict[str, set[str]]:
             found[group].update(members)
     for group, members in (*_find_old_names(), *find_python_names()):
         found[group].update(members)
-    for old, new in command_line.COMMANDS.items():
-        found[f"command meshkit {old}"] = found[f"command meshkit {new.partition(' -')[0]}"]
     return found
 
 
@@ -170,7 +167,7 @@ def _find_fields() -> Names:
         yield f"json {name}", [field for source in sources.split() for field in read_fields(source)]
     for name, file in EXAMPLES.items():
         example = json.loads((ROOT / "tests/golden" / file).read_text("utf-8"))
-        yield f"json {name}", find_paths(documents.add_old_fields(name, example))
+        yield f"json {name}", find_paths(example)
     yield "csv probe", read_fields("report/probes/probe_formats.py:COLUMNS")
 
 
@@ -224,11 +221,6 @@ def _find_codes() -> Names:
 
 
 def _find_old_names() -> Names:
-    yield "command meshkit", [command_line.COLOR]
-    for table in (command_line.OPTIONS, command_line.OPTIONS_AS_COMMANDS):
-        yield from ((f"command meshkit {name}", options) for name, options in table.items())
-    yield from ((f"command meshkit {name}", ["$1"]) for name in command_line.ARGUMENTS)
-    yield "keys probes.yaml", documents.PROBE_KEYS
     for name, objects in documents.FIELDS.items():
         yield from ((f"json {name}", fields) for fields in objects.values())
     yield "metrics", [*metrics.ZERO, *(name for name, _ in metrics.RENAMED.values())]

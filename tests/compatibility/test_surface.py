@@ -1,4 +1,13 @@
-"""Test that no public name disappears. ``MESHKIT_UPDATE_GOLDEN=1`` adds new names to the list, and removes none."""
+"""Test that no public name disappears.
+
+surface.txt lists all public names, and json_paths.txt lists where the fields are in the commands' JSON. This command
+adds new names to both lists, and never removes one:
+
+    MESHKIT_UPDATE_GOLDEN=1 .venv/bin/pytest tests/compatibility tests/cli/test_json_paths.py
+
+A name that a release has shown in its help or its manual must keep working, so don't rename it. To remove another
+name, delete it from the lists by hand, and name its replacement in the changelog.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +33,7 @@ def current() -> Groups:
 
 
 def test_no_name_disappears(current: Groups) -> None:
-    assert subtract(surface.read_list(LIST), current) == {}, (
-        "keep these names working, for example in meshkit/base/compatibility"
-    )
+    assert subtract(surface.read_list(LIST), current) == {}, "keep these names working"
 
 
 def test_list_has_all_names(current: Groups) -> None:

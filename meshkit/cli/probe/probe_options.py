@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion, terminal
 from meshkit.cli.any_clusters import AnyClusters
@@ -111,7 +110,7 @@ class Selection(DatacenterOptions):
     identity: Annotated[
         str,
         typer.Option(
-            *get_spellings("--identity"),
+            "--identity",
             metavar="SERVICE",
             help="Service whose identity the probe uses (default: the source service or mesh probe).",
         ),

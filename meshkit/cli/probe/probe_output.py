@@ -11,7 +11,6 @@ from pathlib import Path
 
 import typer
 
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli import console, exit_codes
 from meshkit.cli.probe.probe_options import Form
@@ -74,7 +73,7 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
     from meshkit.report.probes.probe_text_tables import as_matrix
 
     if form == "json":
-        return json.dumps(add_old_fields("probe", report.as_json(outcome)), indent=2, ensure_ascii=False)
+        return json.dumps(report.as_json(outcome), indent=2, ensure_ascii=False)
     if form == "junit":
         return report.as_junit(outcome)
     if form == "html":

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from meshkit.base import denials
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.process import invocation
 from meshkit.cli import console, outcomes, terminal
 from meshkit.cli.any_clusters import AnyClusters
@@ -149,11 +148,7 @@ def list_(*, clusters: AnyClusters, output: Output = "table") -> None:
     found, names = _read_schedules(clusters, choice)
     missing = [name for name in names if name not in found]
     if output == "json":
-        console.print_json(
-            add_old_fields(
-                "probe schedule list", {name: schedule_formats.as_json(one.wanted) for name, one in found.items()}
-            )
-        )
+        console.print_json({name: schedule_formats.as_json(one.wanted) for name, one in found.items()})
         return
     if not found:
         typer.echo(f"found no schedule; to create one, {_suggest('meshkit probe schedule', choice)}")

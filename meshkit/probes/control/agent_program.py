@@ -50,7 +50,7 @@ AGENT = Program(
         "meshkit/base/protocols/*.py",
     ),
     libraries=(*HTTP2_LIBRARIES, "dns/*"),
-    excluded=("meshkit/base/compatibility/command_line.py", *UNUSED_DNS),
+    excluded=UNUSED_DNS,
 )
 
 

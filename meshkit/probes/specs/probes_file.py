@@ -15,7 +15,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.compatibility.documents import rename_probe_keys
 from meshkit.base.config import config_files
 from meshkit.base.config.config_files import Problem, Where, create_usage_error
 from meshkit.base.config.units import format_duration
@@ -53,18 +52,9 @@ Expand = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 """A function that replaces the name of an exposure in an entry with its address, or raises UsageError."""
 
 
-def load(
-    path: Path | str,
-    datacenters: Sequence[str],
-    notify: Callable[[str, str], None] = lambda *_: None,
-    expand: Expand = dict,
-) -> ScheduleSpec:
-    """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
-
-    ``notify`` receives each deprecated key and its replacement.
-    """
+def load(path: Path | str, datacenters: Sequence[str], expand: Expand = dict) -> ScheduleSpec:
+    """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines."""
     name, read = config_files.read(path, _EXAMPLE, is_text=probe_fields.is_text, limits=LIMITS)
-    rename_probe_keys(read.data, read.lines, notify)
     refusals = _expand_entries(read.data, expand)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
     refused = {each.where[:2] for each in refusals}
