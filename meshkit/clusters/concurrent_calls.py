@@ -2,7 +2,8 @@
 
 ``call_all`` returns each call's result or MeshkitError, and raises any other exception as a bug. The other functions
 are short forms of it. The calls run in daemon threads. So a server that hangs doesn't delay the end of a command that
-has already printed its result.
+has already printed its result. A command makes hundreds of short calls, so threads wait for further ones. That saves a
+third of the CPU time of ``federate`` with simulated clusters.
 
 With ``Once``, concurrent calls share something that is slow to create, such as a client.
 """
@@ -10,12 +11,14 @@ With ``Once``, concurrent calls share something that is slow to create, such as 
 from __future__ import annotations
 
 import math
+import os
 import threading
 from collections import deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import copy_context
 from functools import partial
+from queue import SimpleQueue
 from time import monotonic
 from typing import Any, Generic, ParamSpec, TypeVar
 
@@ -32,6 +35,11 @@ MAX_CALLS = 56
 
 PER_SERVER = 8
 """The limit of simultaneous calls to one server, each of which needs a connection."""
+
+_idle_threads: list[SimpleQueue[Call]] = []
+"""The inbox of each thread that waits for a call."""
+
+os.register_at_fork(after_in_child=_idle_threads.clear)
 
 
 class NoResponseError(UnreachableError, DeadlineError):
@@ -63,9 +71,9 @@ def call_all(
         if cancel:
             if isinstance(error, KeyboardInterrupt):
                 cancel()
-            for thread in (thread for call in running.values() for thread in call.threads):
-                while thread.is_alive():
-                    thread.join(POLL_S)
+            with changed:
+                while any(call.running for call in running.values()):
+                    changed.wait(POLL_S)
         raise
     finally:
         with changed:
@@ -115,6 +123,22 @@ def _run_calls(waiting: deque[_RunningCall], changed: threading.Condition, timeo
                 del deadlines[call]
 
 
+def _start_in_thread(work: Call) -> None:
+    try:
+        inbox = _idle_threads.pop()
+    except IndexError:
+        inbox = SimpleQueue()
+        threading.Thread(target=_serve, args=(inbox,), name="call", daemon=True).start()
+    inbox.put(work)
+
+
+def _serve(inbox: SimpleQueue[Call]) -> None:
+    inbox.get()()
+    while len(_idle_threads) < MAX_CALLS:
+        _idle_threads.append(inbox)
+        inbox.get()()
+
+
 class _RunningCall:
     """The alternatives of a call. ``results`` and ``errors`` contain the alternatives' outcomes by index."""
 
@@ -122,16 +146,15 @@ class _RunningCall:
         self.alternatives = alternatives
         self.results: dict[int, Any] = {}
         self.errors: dict[int, MeshkitError] = {}
-        self.threads: list[threading.Thread] = []
+        self.running = 0
         self._bugs: list[BaseException] = []
         self._is_abandoned = False
 
     def start(self, changed: threading.Condition) -> None:
-        """Start a thread for each alternative, with the caller's context variables."""
+        """Start each alternative with the caller's context variables. The caller holds the lock of ``changed``."""
         for number in range(len(self.alternatives)):
-            arguments = (self._run, number, changed)
-            self.threads.append(threading.Thread(target=copy_context().run, args=arguments, name="call", daemon=True))
-            self.threads[-1].start()
+            _start_in_thread(partial(copy_context().run, self._run, number, changed))
+            self.running += 1
 
     def _run(self, number: int, changed: threading.Condition) -> None:
         results = {}
@@ -144,6 +167,7 @@ class _RunningCall:
         except BaseException as error:  # noqa: BLE001 - raise_bug raises it
             bug = error
         with changed:
+            self.running -= 1
             self.results |= results
             self.errors |= errors
             self._bugs += [bug] if bug else []
