@@ -18,6 +18,7 @@ from meshkit.base import redaction
 from meshkit.base.pod import log
 from meshkit.base.process import file_limit, invocation
 from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.pki import authority
 
 GOLDEN = Path(__file__).parent / "golden"
 UPDATE = "MESHKIT_UPDATE_GOLDEN"
@@ -115,8 +116,9 @@ def logged_bugs(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[BaseException]
 
 @pytest.fixture(autouse=True)
 def fast_key_derivation(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Speed up the encryption of backups, whose key derivation is slow to protect passphrases."""
+    """Speed up the encryption of backups and CA keys, whose key derivation is slow to protect passphrases."""
     monkeypatch.setitem(backup_archive.SCRYPT, "n", 2)
+    monkeypatch.setitem(authority.SCRYPT_COSTS, "n", 2)
 
 
 @pytest.fixture

@@ -43,12 +43,15 @@ CERTIFICATE_END = b"-----END CERTIFICATE-----"
 CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\r?\n?")
 KEY = re.compile(rb"-----BEGIN ([A-Z ]*)PRIVATE KEY-----[^-]+-----END \1PRIVATE KEY-----")
 SEQUENCE = b"\x30"
+INTEGER = b"\x02"
 OCTETS = b"\x04"
 SHORT = 0x80
 PBES2 = bytes.fromhex("06092a864886f70d01050d")
 SCRYPT = bytes.fromhex("06092b06010401da47040b")
 AES_256_CBC = bytes.fromhex("060960864801650304012a")
 """Tags, the limit of short lengths, and object identifiers for encrypted keys in DER format."""
+
+SCRYPT_COSTS = {"n": 2**14, "r": 8, "p": 5}
 
 KeyState = Literal["verified", "locked", "damaged", "missing"]
 """``locked`` is an encrypted key that no known passphrase opens. Damage inside such a key looks the same."""
@@ -238,14 +241,15 @@ def _encrypt(key: bytes, passphrase: bytes) -> bytes:
     vector = os.urandom(16)
     padder = PKCS7(128).padder()
     try:
-        secret = Scrypt(salt=salt, length=32, n=2**14, r=8, p=5).derive(passphrase)
+        secret = Scrypt(salt=salt, length=32, **SCRYPT_COSTS).derive(passphrase)
     except UnsupportedAlgorithm as error:
         text = "can't encrypt the CA key, because this machine's OpenSSL has no scrypt"
         raise MeshkitError(text, hint="run meshkit on a machine without OpenSSL's FIPS mode") from error
     encryptor = Cipher(algorithms.AES256(secret), modes.CBC(vector)).encryptor()
     encrypted = encryptor.update(padder.update(key) + padder.finalize()) + encryptor.finalize()
     # RFC 7914, section 7: salt, n, r and p
-    costs = _encode(SEQUENCE, _encode(OCTETS, salt), bytes.fromhex("02024000 020108 020105"))
+    numbers = (_encode(INTEGER, cost.to_bytes(cost.bit_length() // 8 + 1)) for cost in SCRYPT_COSTS.values())
+    costs = _encode(SEQUENCE, _encode(OCTETS, salt), *numbers)
     derivation = _encode(SEQUENCE, SCRYPT, costs)
     cipher = _encode(SEQUENCE, AES_256_CBC, _encode(OCTETS, vector))
     scheme = _encode(SEQUENCE, PBES2, _encode(SEQUENCE, derivation, cipher))

@@ -151,11 +151,14 @@ def test_load_reads_dumped_bundle(authority: Authority, now: datetime, passphras
     leaf.verify_directly_issued_by(ca(authority))
 
 
-def test_passphrase_encrypts_key_with_scrypt(authority: Authority) -> None:
+def test_passphrase_encrypts_key_with_scrypt(authority, monkeypatch):
+    monkeypatch.undo()  # other tests use a quick key derivation
     begin, label, key = authority.dump(b"correct horse").decode().partition("-----BEGIN ENCRYPTED PRIVATE KEY-----\n")
     assert begin == authority.certificate_pem
     assert label
-    assert bytes.fromhex("06092b06010401da47040b") in base64.b64decode(key.partition("-----END")[0])
+    encoded = base64.b64decode(key.partition("-----END")[0])
+    assert bytes.fromhex("06092b06010401da47040b") in encoded
+    assert bytes.fromhex("02024000 020108 020105") in encoded  # n, r and p
 
 
 def bundle(authority: Authority, now: datetime) -> dict[str, tuple[bytes, bytes | None, str]]:
