@@ -284,7 +284,7 @@ def read_sources(pattern):
 
 
 def test_all_files_that_create_pods_are_checked():
-    found = read_sources(r"\bspecs\.create_(container|template|job)\b|programs\.specs import")
+    found = read_sources(r"\bpod_specs\.create_(container|template|job)\b|programs\.pod_specs import")
     only_dry_runs = {"probes/node_control/node_schedules.py"}
     assert set(found) == {file for file, _ in BUILDERS.values()} | only_dry_runs
 
