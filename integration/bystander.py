@@ -14,7 +14,7 @@ from typing import Any
 
 from lab_clusters import LONGEST_S, Lab, pod, service, web
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul.mesh_images import PYTHON
 from meshkit.mesh.federation.charts.official import pod_webhook
 

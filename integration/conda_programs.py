@@ -11,7 +11,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
-from meshkit.lab import conda
+from meshkit.lab import toolchain
 from meshkit.lab.topology import cache_folder
 
 
@@ -28,8 +28,8 @@ def install(title: str, packages: Path, mark: Path, finish: Callable[[Path], obj
         fcntl.flock(lock, fcntl.LOCK_EX)
         if mark.exists():
             return
-        if not shutil.which("micromamba") or platform.machine() != conda.MACHINE:
-            raise MeshkitError(f"can't install {title}: this needs micromamba on {conda.MACHINE}")
+        if not shutil.which("micromamba") or platform.machine() != toolchain.CONDA_MACHINE:
+            raise MeshkitError(f"can't install {title}: this needs micromamba on {toolchain.CONDA_MACHINE}")
         shutil.rmtree(folder, ignore_errors=True)
         command = ["micromamba", "create", "--yes", "--prefix", str(folder), "--file", str(packages)]
         done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from browser import DEADLINE_S, Browser
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 EXAMPLES = json.loads((Path(__file__).parent / "digits.json").read_text(encoding="ascii"))
 """Five images of each digit that were not used for training, written by scripts/train-digits."""

@@ -17,9 +17,9 @@ import preloaded
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.lab import cluster, cluster_registry, images, toolchain
-from meshkit.lab.traffic import settings
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import cluster_registry, lab_cluster, lab_images, toolchain
+from meshkit.lab.lab_processes import wait_until
+from meshkit.lab.traffic import traffic_settings
 from meshkit.mesh.consul.capabilities import Capability
 
 WORKER = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
@@ -43,7 +43,7 @@ GO_RUNTIME = {"GOGC": "400", "GOMAXPROCS": "1"}
 """Settings with which Kubernetes, Helm and kubectl need more memory, but a quarter less CPU time."""
 
 WEB_PORT = 8080
-CONSUL_IMAGE = images.get_consul_image()
+CONSUL_IMAGE = lab_images.get_consul_image()
 """Consul image for pods that tests create. All nodes of the lab have the image, and it contains a shell."""
 
 CONSUL_VERSION = toolchain.get_consul_version()
@@ -123,13 +123,13 @@ class Lab:
         Example: ``with lab.switched("--no-firewall", "--load-balancer-delay", "10s"):``
         """
         nodes = cluster_registry.choose(names or self.names)
-        before = {n: settings.read(settings.desired_file(n)) for n in nodes}
+        before = {n: traffic_settings.read(traffic_settings.desired_file(n)) for n in nodes}
         try:
             self.meshkit("lab", "up", *(n.name for n in nodes), *options)
             yield
         finally:
             for n, old in before.items():
-                cluster.configure(n, settings.SettingsChange.create_reset(old))
+                lab_cluster.configure(n, traffic_settings.SettingsChange.create_reset(old))
 
     def _run(self, command: list[str], *, check: bool, text: str | None = None) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 
 @contextmanager

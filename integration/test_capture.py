@@ -20,7 +20,7 @@ from lab_clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND, WAN
 from pasting.shell import paste
 
 from hint_commands import find_commands
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 

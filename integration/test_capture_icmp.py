@@ -20,7 +20,7 @@ from meshkit.diagnosis.capture.capture_session import CaptureSession, read_file
 from meshkit.diagnosis.capture.pcap_files import CaptureWriter
 from meshkit.diagnosis.capture.pod import captured_packets
 from meshkit.diagnosis.capture.pod.captured_packets import Packet
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.report import capture_output
 
 NAMES = ("mkicmp-source", "mkicmp-router", "mkicmp-target")

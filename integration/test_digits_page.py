@@ -22,7 +22,7 @@ from browser import DEADLINE_S, Browser, browser
 from contrast import CONTRAST, MIN_CONTRAST
 from handwriting import CLEAR, ERROR, read_answer, read_error
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 FILES = Path(__file__).parent.parent / "charts" / "digits" / "files"
 OUTSIDE = """

@@ -10,7 +10,7 @@ import pytest
 from browser import DEADLINE_S, Browser, browser
 from contrast import CONTRAST, MIN_CONTRAST
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.evaluation.connection_layers import MESH
 from meshkit.report.html.latency_charts import format_milliseconds
 from meshkit.report.html.probe_page import describe_summary

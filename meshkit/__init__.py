@@ -43,7 +43,7 @@ _MODULES = {
     "api.mesh": "Mesh",
     "api.operation_results": "CheckReport ExposedService NamespaceProxies Result",
     "mesh.consul.config_entries": "Intention",
-    "deploy.outcomes": "HistoryEntry ReleaseStatus Rollout",
+    "deploy.release_outcomes": "HistoryEntry ReleaseStatus Rollout",
     "base.errors": "MeshkitError UnreachableError UsageError",
     "base.events": "Event",
     "services.expose.traffic_meter": "TrafficReport",
@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
     from meshkit.base.events import Event
     from meshkit.base.model.federation_state import Candidate, FederationState
-    from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
+    from meshkit.deploy.release_outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention

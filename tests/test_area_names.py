@@ -33,8 +33,8 @@ def find_missing_names(source):
 
 
 def test_renamed_function_is_found():
-    source = "from meshkit.lab import waiting\nwaiting.wait_until(waiting.renamed)"
-    assert find_missing_names(source) == ["waiting.renamed"]
+    source = "from meshkit.lab import topology\ntopology.check_name(topology.renamed)"
+    assert find_missing_names(source) == ["topology.renamed"]
 
 
 @needs_linux("the modules of the lab and of pods")

@@ -18,13 +18,13 @@ from datapath.access.servers import TOKEN, WAIT_S, Consul, wait_for
 from ports import reserve_port
 
 from charts import rendering
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 from meshkit.mesh.consul import common_values, envoy_admin
 
 pytestmark = pytest.mark.lab  # for its Consul
 
 PROBE = "mesh-probe-aks"
-ENVOYS = {images.OLDER_ENVOY: toolchain.envoy, images.ENVOY: toolchain.proxy_envoy}
+ENVOYS = {lab_images.OLDER_ENVOY: toolchain.envoy, lab_images.ENVOY: toolchain.proxy_envoy}
 
 
 class Server(Consul):
@@ -101,7 +101,7 @@ def server(tmp_path_factory):
         yield started
 
 
-def create_gateway(folder, server, image=images.ENVOY):
+def create_gateway(folder, server, image=lab_images.ENVOY):
     values = rendering.with_value(
         common_values.enable_metrics(rendering.meshkit_values("consul")), "global.imageEnvoy", image
     )

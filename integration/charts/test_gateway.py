@@ -20,8 +20,8 @@ from ports import reserve_port
 from charts import rendering
 from linux_only import require_programs
 from meshkit.base.kubernetes import merge_values
-from meshkit.lab import images, toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import lab_images, toolchain
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.config_entries import GATEWAY_LIMITS
 from meshkit.mesh.federation.install import gateway_handover
@@ -77,7 +77,7 @@ class Gateway:
 
 
 @contextmanager
-def start(folder, memory_bytes=4 << 30, image=images.ENVOY, program=None):
+def start(folder, memory_bytes=4 << 30, image=lab_images.ENVOY, program=None):
     def locate(port):
         return {"address": {"socket_address": {"address": "127.0.0.1", "port_value": port}}}
 
@@ -102,7 +102,7 @@ def start(folder, memory_bytes=4 << 30, image=images.ENVOY, program=None):
 @pytest.fixture(params=["default Envoy", "older Envoy"])
 def gateway(tmp_path, request):
     """Yield a gateway. Federations with Consul 1.22 have the older Envoy."""
-    options = {"image": images.OLDER_ENVOY, "program": toolchain.envoy()} if request.param == "older Envoy" else {}
+    options = {"image": lab_images.OLDER_ENVOY, "program": toolchain.envoy()} if request.param == "older Envoy" else {}
     with start(tmp_path, **options) as started:
         yield started
     assert "envoy bug" not in (tmp_path / "envoy.log").read_text()

@@ -19,7 +19,7 @@ from datapath.mesh import CALLER, Authority
 from ports import reserve_port
 
 from charts.rendering import Manifest, Values, find, get_error, meshkit_values, render, with_value
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import common_values
 
 GATEWAY = ("Deployment", "consul-mesh-gateway")

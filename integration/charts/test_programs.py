@@ -17,7 +17,7 @@ from ports import reserve_port
 
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.federation.charts.official.official_values import create_shutdown_delay
 
 

@@ -8,7 +8,7 @@ import pytest
 from meshkit.base.errors import UsageError
 from meshkit.clusters.backends.client_protocols import Installation, ReleaseName
 from meshkit.clusters.backends.helm_deployer import HelmDeployer
-from meshkit.deploy import release_values, value_settings
+from meshkit.deploy import release_values
 
 TEMPLATE = """\
 {{- define "show" }}
@@ -55,9 +55,9 @@ def test_templates_see_same_values_and_types(each_helm, chart, tmp_path):
     texts += ["list[0].port=81,list[2].name=c", "repeated.c=1", "ports.9000=null", "twice=1,twice=b", "end=a\\", ""]
     strings = [f"s{n}={word}" for n, word in enumerate(WORDS)] + ["twice=2"]
 
-    settings = [each for text in texts for each in value_settings.parse(text)]
-    settings += [each for text in strings for each in value_settings.parse(text, as_text=True)]
-    wanted = Installation(chart, value_settings.apply(release_values.combine([file]), settings))
+    settings = [each for text in texts for each in release_values.parse_settings(text)]
+    settings += [each for text in strings for each in release_values.parse_settings(text, as_text=True)]
+    wanted = Installation(chart, release_values.apply_settings(release_values.combine([file]), settings))
     ours = HelmDeployer(each_helm, "", 60).render(ReleaseName("", "default", "app"), wanted, offline="1.34.0")
 
     options = [*(f"--set-string={each}" for each in strings), *(f"--set={each}" for each in texts)]
@@ -72,4 +72,4 @@ def test_templates_see_same_values_and_types(each_helm, chart, tmp_path):
 def test_both_refuse_bad_setting(each_helm, chart, text):
     assert "failed parsing --set data" in run_template(each_helm, chart, f"--set={text}").stderr
     with pytest.raises(UsageError, match="--set: "):
-        list(value_settings.parse(text))
+        list(release_values.parse_settings(text))

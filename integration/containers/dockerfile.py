@@ -14,7 +14,7 @@ import conda_programs
 from containers.podman import Podman
 
 from image_files import ROOT, read_arguments
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 
 IMAGE = "registry.example.com/meshkit:1"
 """The name in the example CronJobs."""
@@ -42,7 +42,7 @@ def build_image(podman: Podman, folder: Path) -> None:
         f"--volume={folder}:/helm:ro",
         f"--build-arg=PYTHON={BASE}",
         "--build-arg=HELM_SITE=file:///helm",
-        f"--build-arg=HELM_SHA256_{images.ARCHITECTURES[platform.machine()].upper()}={checksum}",
+        f"--build-arg=HELM_SHA256_{lab_images.ARCHITECTURES[platform.machine()].upper()}={checksum}",
         f"--tag={IMAGE}",
         ROOT,
     )
@@ -71,10 +71,10 @@ def import_base(podman: Podman, python: Path, folder: Path) -> None:
     libraries = Path("/lib", sysconfig.get_config_var("MULTIARCH"))
     files = {str(path): Path(path) for path in (*SYSTEM_FILES, *(libraries / name for name in C_LIBRARIES))}
     archive = folder / "base.tar"
-    images._write_layer(images.Image(BASE, files, "0", ()), archive)
+    lab_images._write_layer(lab_images.Image(BASE, files, "0", ()), archive)
     with tarfile.open(archive, "a") as layer:
-        images._add(layer, "etc/group", b"root:x:0:\n")
-        images._add(layer, "etc/pip.conf", b"[global]\nno-index = true\nfind-links = /wheels\n")
+        lab_images._add(layer, "etc/group", b"root:x:0:\n")
+        lab_images._add(layer, "etc/pip.conf", b"[global]\nno-index = true\nfind-links = /wheels\n")
         for name in ("bin", "lib"):
             layer.add(python / name, f"usr/local/{name}")
     podman.run("import", "--change=ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin", archive, BASE)
@@ -83,7 +83,7 @@ def import_base(podman: Podman, python: Path, folder: Path) -> None:
 
 def pack_helm(folder: Path) -> str:
     """Write the lab's Helm to an archive with the name and layout of a release, and return the checksum."""
-    system = f"linux-{images.ARCHITECTURES[platform.machine()]}"
+    system = f"linux-{lab_images.ARCHITECTURES[platform.machine()]}"
     path = folder / f"helm-{read_arguments()['HELM_VERSION']}-{system}.tar.gz"
     with tarfile.open(path, "w:gz", compresslevel=0, dereference=True) as archive:
         archive.add(toolchain.tool("helm"), f"{system}/helm")

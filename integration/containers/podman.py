@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from linux_only import require_linux, require_programs, require_root
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 READY_S = 120.0
 SUPERVISOR = """

@@ -8,8 +8,8 @@ import pytest
 
 from linux_only import needs_linux, require_root
 from meshkit.base.events import ignore
-from meshkit.lab import cgroups, images
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import isolation, lab_images
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = [pytest.mark.long, needs_linux("Podman")]
 
@@ -31,11 +31,11 @@ def is_running(pid):
 
 def test_containers_end_if_tests_are_killed(tmp_path_factory):
     require_root("Podman")
-    archive = images._build(images.Image("localhost/sleep:1", {}, "0", ("/bin/sleep", "infinity")), ignore)
+    archive = lab_images._build(lab_images.Image("localhost/sleep:1", {}, "0", ("/bin/sleep", "infinity")), ignore)
     command = [sys.executable, "-c", OWNER, tmp_path_factory.mktemp("podman"), archive, *sys.path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as owner:
         supervisor, container = owner.stdout.readline().split()
-        groups = [root / f"libpod_parent/libpod-{container}" for root in cgroups._roots()]
+        groups = [root / f"libpod_parent/libpod-{container}" for root in isolation._list_cgroup_roots()]
         (process,) = {(group / "cgroup.procs").read_text().strip() for group in groups if group.exists()}
         assert is_running(process)
         owner.kill()

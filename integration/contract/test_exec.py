@@ -13,7 +13,7 @@ from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, Not
 from meshkit.base.kubernetes import is_ready
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

@@ -13,7 +13,7 @@ import pytest
 from ports import reserve_port
 
 from meshkit.base.kubernetes import merge_values
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import failover_entries
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
 

@@ -13,7 +13,7 @@ import pytest
 
 from meshkit.clusters.backends import gossip, pod_channels
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.pki.secret_types import GossipKey
 
 pytestmark = pytest.mark.lab  # for its Consul

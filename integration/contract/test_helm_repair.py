@@ -17,7 +17,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import REVISION_LABEL
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

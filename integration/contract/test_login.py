@@ -16,7 +16,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

@@ -9,7 +9,7 @@ from meshkit.base.errors import ConflictError, LostConnectionError
 from meshkit.clusters.backends import api_server
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

@@ -20,7 +20,7 @@ from ports import reserve_port
 from fakes.servers import CertificateFiles, api_server
 from meshkit.base.model.federation import Datacenter
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.federation.charts.official import official_values
 
 pytestmark = pytest.mark.lab  # for its Consul

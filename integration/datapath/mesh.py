@@ -28,7 +28,7 @@ from meshkit.base.config import proxy_settings
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.services.expose import proxy_config
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import envoy_control

@@ -10,7 +10,7 @@ from datapath.sockets import WAIT_S
 from datapath.web_pods import HANG, get, run_pods
 from ports import reserve_port
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.services.expose.pod.failing_pods import FIRST_REST_S
 
 PATHS = map("/{}".format, count())

@@ -10,7 +10,7 @@ from datapath.mesh import Mesh
 from datapath.sockets import WAIT_S, Balancer
 from datapath.web_pods import get, run_pods
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S
 
 

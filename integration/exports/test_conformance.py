@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from meshkit.base.events import ignore
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -28,7 +28,7 @@ NEEDS_ROUTED_PODS = "should return the ready endpoint addresses of all the backi
 def build_image(name):
     files = {f"/usr/bin/{program}": Path(shutil.which(source)) for program, source in IMAGES[name].items()}
     files["/bin/sh"] = Path(shutil.which("dash"))  # busybox's shell would prefer its own nc and nslookup
-    return images._build(images.Image(name, files, "0", command=()), ignore)
+    return lab_images._build(lab_images.Image(name, files, "0", command=()), ignore)
 
 
 def test_suite_passes_except_for_real_pod_addresses(exporting, tmp_path):

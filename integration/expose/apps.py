@@ -12,7 +12,7 @@ from lab_clusters import Lab, pod
 
 from meshkit.base.events import ignore
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 
 IMAGE = "meshkit.local/applications:1"
 SERVING, CALLING = "store", "front"
@@ -51,8 +51,8 @@ def build_image():
     """Return the archive of IMAGE. Debian's redis-server is a link to redis-check-rdb."""
     programs = {"nginx": "nginx", "curl": "curl", "redis-cli": "redis-cli", "redis-server": "redis-check-rdb"}
     files = {f"/usr/bin/{name}": Path(shutil.which(source)) for name, source in programs.items()}
-    return images._build(
-        images.Image(IMAGE, files | {"/usr/bin/etcd": toolchain.tool("etcd")}, "100", ("/bin/sh",)), ignore
+    return lab_images._build(
+        lab_images.Image(IMAGE, files | {"/usr/bin/etcd": toolchain.tool("etcd")}, "100", ("/bin/sh",)), ignore
     )
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 from expose.apps import CALLING, SERVING
 
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 pytestmark = pytest.mark.lab
 
@@ -30,7 +30,7 @@ def read_warnings(store):
 
 
 def test_federate_replaces_vulnerable_envoys_without_failed_request(store, tmp_path):
-    old = images.RELEASED_ENVOY
+    old = lab_images.RELEASED_ENVOY
     federate(store, tmp_path, values={"global": {"imageEnvoy": old}}, probe={"image": old})
     store.lab.meshkit("shift", "web", f"{store.far}=1")
     assert list_envoys(store, "consul") | list_envoys(store, CALLING) | list_envoys(store, SERVING) == {old}
@@ -38,7 +38,7 @@ def test_federate_replaces_vulnerable_envoys_without_failed_request(store, tmp_p
 
     with store.without_failures():
         federate(store, tmp_path, values={}, probe={})
-        assert list_envoys(store, "consul") == {images.ENVOY}
-        assert list_envoys(store, CALLING) | list_envoys(store, SERVING) == {images.ENVOY}
+        assert list_envoys(store, "consul") == {lab_images.ENVOY}
+        assert list_envoys(store, CALLING) | list_envoys(store, SERVING) == {lab_images.ENVOY}
         assert "CVE-" not in read_warnings(store)
     assert set(store.count_answers()) == {store.far}

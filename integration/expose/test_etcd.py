@@ -17,7 +17,7 @@ from expose import apps, databases, etcd_program
 from federation.mesh import wait_for
 from lab_clusters import pod
 
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 SPACE = "data"
@@ -42,7 +42,7 @@ class Etcd:
         program = Path(etcd_program.__file__).read_text()
         for name in self.names:  # each client starts with a member in another cluster
             hosts = [f"etcd-{each}-0.etcd-{each}" for each in sorted(self.names, key=name.__eq__)]
-            container = {"image": images.PYTHON, "command": ["python3", "-c", program, name, *hosts]}
+            container = {"image": lab_images.PYTHON, "command": ["python3", "-c", program, name, *hosts]}
             self.lab.apply(name, SPACE, pod("writer", "", container=container))
 
     def kubectl(self, name, *arguments, check=True):

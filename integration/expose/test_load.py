@@ -12,7 +12,7 @@ from federation.mesh import wait_for
 from kubernetes.utils.quantity import parse_quantity
 from lab_clusters import pod
 
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.consul.envoy_admin import GATEWAY_LISTENER
 
@@ -31,7 +31,7 @@ PORTS = {
 @pytest.fixture(scope="module")
 def loaded(store):
     """Return the applications, with the exposures ``files``, ``control`` and ``redis`` from the far datacenter."""
-    container = {"image": images.PYTHON, "securityContext": RESTRICTED | {"runAsUser": 100}}
+    container = {"image": lab_images.PYTHON, "securityContext": RESTRICTED | {"runAsUser": 100}}
     probe = {"tcpSocket": {"port": 8080}, "periodSeconds": 1}
     server = pod(
         "files", "", container=container | {"command": PROGRAM, "startupProbe": probe | {"failureThreshold": 60}}

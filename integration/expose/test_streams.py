@@ -11,7 +11,7 @@ from expose.scripts_program import PORT, create_lab_script
 from federation.mesh import wait_for
 from lab_clusters import pod
 
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 pytestmark = pytest.mark.lab
 SEEDS = 30
@@ -22,7 +22,7 @@ FILES = ("datapath/sockets.py", "datapath/tcp_scripts.py", "expose/scripts_progr
 def create_objects(script):
     data = {Path(name).name: (Path(__file__).parents[1] / name).read_text() for name in FILES}
     container = {
-        "image": images.PYTHON,
+        "image": lab_images.PYTHON,
         "securityContext": RESTRICTED | {"runAsUser": 100},
         "volumeMounts": [{"name": "program", "mountPath": "/program/datapath"}],
     }

@@ -19,7 +19,7 @@ from lab_clusters import Lab
 
 from meshkit.base.errors import DeadlineError
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 NAME = "mesh"
 NAMESPACE = "consul"

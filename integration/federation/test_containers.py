@@ -25,8 +25,8 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.client_protocols import Consul
 from meshkit.clusters.backends.consul_client import ConsulClient
-from meshkit.lab import images, toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import lab_images, toolchain
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
 from meshkit.mesh.pki import certs
@@ -114,8 +114,8 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
         return
     with start_podman(tmp_path_factory.mktemp("podman")) as podman, pytest.MonkeyPatch.context() as patch:
-        (image,) = (each for each in images.catalog() if each.name == IMAGE)
-        podman.run("load", "--input", images._build(image, ignore))
+        (image,) = (each for each in lab_images.catalog() if each.name == IMAGE)
+        podman.run("load", "--input", lab_images._build(image, ignore))
         patch.setenv("DOCKER_HOST", podman.url)
         patch.setattr(testcontainers_config, "tc_properties", {})  # the user's file could name another daemon
         # Ryuk removes the containers of killed tests, but its image needs a registry. This Podman does that itself.

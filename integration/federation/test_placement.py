@@ -12,7 +12,7 @@ from meshkit.base.events import Event, Note
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.federation import consul_connections
 from meshkit.mesh.federation.context import Context

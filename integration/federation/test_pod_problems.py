@@ -17,7 +17,7 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.pod_problems import PodError, PodWatcher
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.federation.context import CONSUL_PODS
 
 pytestmark = pytest.mark.lab

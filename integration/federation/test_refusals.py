@@ -18,7 +18,7 @@ from lab_clusters import Lab
 
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Permission
-from meshkit.lab import command
+from meshkit.lab import lab_processes
 from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.pki import certs
 
@@ -187,7 +187,7 @@ def unresponsive(federated: Mesh) -> Iterator[str]:
     The paused API server accepts connections but doesn't respond.
     """
     name = federated.names[1]
-    stopped = [pid for pid in command.processes(name) if _program(pid) == "kube-apiserver"]
+    stopped = [pid for pid in lab_processes.list_processes(name) if _program(pid) == "kube-apiserver"]
     assert stopped
     for pid in stopped:
         os.kill(pid, signal.SIGSTOP)

@@ -15,7 +15,7 @@ from pathlib import Path
 from federation.mesh import wait_for
 from lab_clusters import GO_RUNTIME, Lab
 
-from meshkit.lab import cluster_registry, command, network, toolchain
+from meshkit.lab import cluster_registry, lab_network, lab_processes, toolchain
 from meshkit.mesh.federation.gitops_files import FLUX_NAMESPACE
 
 MODULE = toolchain.Module(
@@ -76,7 +76,7 @@ def _create_command(controller: str, health_port: int) -> list[str | Path]:
 @contextmanager
 def _serve(name: str, port: int, argv: Sequence[str | Path], folder: Path) -> Iterator[None]:
     """Run a program, and wait until it listens. It ends with the context, or when the test is killed."""
-    inside = network.enter(cluster_registry.find(name))
+    inside = lab_network.enter(cluster_registry.find(name))
     log = folder / f"{Path(argv[0]).name}.log"
     variables = {"PATH": os.defpath, "HOME": str(folder), "TMPDIR": str(folder), "KUBECONFIG": f"{folder}/kubeconfig"}
     with (
@@ -92,7 +92,7 @@ def _serve(name: str, port: int, argv: Sequence[str | Path], folder: Path) -> It
 
         def is_listening() -> bool:
             assert process.poll() is None, log.read_text()
-            return bool(command.run(*inside, "ss", "-Hltn", f"src 127.0.0.1:{port}"))
+            return bool(lab_processes.run(*inside, "ss", "-Hltn", f"src 127.0.0.1:{port}"))
 
         try:
             wait_for(is_listening, f"the start of {argv[0]}")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from federation.mesh import NAMESPACE, Mesh
 
-from meshkit.lab import cluster_registry, network, toolchain
+from meshkit.lab import cluster_registry, lab_network, toolchain
 from provision import programs
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -50,7 +50,7 @@ def test_terraform_output_installs_federation(unfederated: Mesh, tmp_path: Path)
     """The real Helm provider runs in the first node's network namespace, which has routes only to the lab."""
     mesh = unfederated
     programs.install()
-    command = (*network.enter(cluster_registry.find(mesh.names[0])), programs.TOFU, f"-chdir={tmp_path}/tree")
+    command = (*lab_network.enter(cluster_registry.find(mesh.names[0])), programs.TOFU, f"-chdir={tmp_path}/tree")
     settings = {"TF_CLI_CONFIG_FILE": programs.SETTINGS, "TF_VAR_kubeconfig": mesh.lab.kubeconfig, "HOME": tmp_path}
 
     def tofu(*arguments: str) -> None:

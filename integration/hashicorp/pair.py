@@ -20,7 +20,7 @@ from lab_clusters import Lab
 
 from meshkit.base.errors import DeadlineError
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import mesh_images
 
 NAMESPACE = "consul"

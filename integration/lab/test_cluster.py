@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from lab_clusters import WEB_PORT, Lab, pod, service, web
 
-from meshkit.lab import cluster_registry, images, toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import cluster_registry, lab_images, toolchain
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 
@@ -64,8 +64,8 @@ class TestLoad:
         # The image is only in the selected cluster.
         here, there = lab.names
         name = f"shop/t-{tmp_path.name.replace('_', '-')}:1"
-        image = images.Image(name, {}, "100:1000", ("/bin/sleep", "3600"))
-        images._write_archive(image, tmp_path / "web.tar")
+        image = lab_images.Image(name, {}, "100:1000", ("/bin/sleep", "3600"))
+        lab_images._write_archive(image, tmp_path / "web.tar")
         lab.meshkit("lab", "load", str(tmp_path / "web.tar"), "--cluster", here)
         for context in (here, there):
             where = ("-n", namespace(context))

@@ -15,10 +15,10 @@ import pytest
 import yaml
 from lab_clusters import FIRST, Lab, pod
 
-from meshkit.lab import cgroups, cluster_registry, command, configs, isolation, mounts, network
-from meshkit.lab.cluster import is_running
+from meshkit.lab import cluster_registry, component_configs, isolation, lab_network, lab_processes
+from meshkit.lab.lab_cluster import is_running
 from meshkit.lab.topology import Cluster, lab_folder
-from meshkit.lab.wan import devices
+from meshkit.lab.wan import tun_devices
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -90,18 +90,20 @@ def remains(n: Cluster) -> list[str]:
     """Return the processes, mounts, folders and network settings of a cluster that are left on this machine."""
     found = []
     for place in (n, *n.nodes):
-        folders = (place.folder, configs.runtime_folder(place))
-        found += [f"process {pid}" for pid in command.processes(place.name)]
-        found += [f"mount {mount}" for folder in folders for mount in mounts.below(folder)]
+        folders = (place.folder, component_configs.runtime_folder(place))
+        found += [f"process {pid}" for pid in lab_processes.list_processes(place.name)]
+        found += [f"mount {mount}" for folder in folders for mount in isolation.list_mounts(folder)]
         found += [f"folder {folder}" for folder in folders if folder.exists()]
-        found += [f"control group {path}" for path in cgroups.ROOT.glob(f"**/{cgroups.name(place)}")]
-        found += [f"network namespace {place.namespace}"] if network.exists(place) else []
+        found += [
+            f"control group {path}" for path in isolation.CGROUP_ROOT.glob(f"**/{isolation.get_cgroup_name(place)}")
+        ]
+        found += [f"network namespace {place.namespace}"] if lab_network.exists(place) else []
     if n.index in {k.index for k in cluster_registry.list_clusters() if k != n}:
         return found  # another run's cluster now has the index, and with it the interface and routes
-    links = json.loads(command.run("ip", "-json", "link"))
-    found += [link["ifname"] for link in links if link["ifname"] == network.host_interface(n)]
-    found += [line for line in command.run("ip", "route").splitlines() if n.address in line]
-    found += [line for line in command.run("iptables-save").splitlines() if n.address in line or "KUBE" in line]
+    links = json.loads(lab_processes.run("ip", "-json", "link"))
+    found += [link["ifname"] for link in links if link["ifname"] == lab_network.host_interface(n)]
+    found += [line for line in lab_processes.run("ip", "route").splitlines() if n.address in line]
+    found += [line for line in lab_processes.run("iptables-save").splitlines() if n.address in line or "KUBE" in line]
     return found
 
 
@@ -129,7 +131,7 @@ def test_simultaneous_ups_restart_cluster_once(running: Lab) -> None:
     A cluster without its cloud controller or containerd counts as not running.
     """
     for name in ("python", "containerd"):
-        victims = [pid for pid in command.processes(NAME) if program(pid).startswith(name)]
+        victims = [pid for pid in lab_processes.list_processes(NAME) if program(pid).startswith(name)]
         assert victims
         for pid in victims:
             os.kill(pid, signal.SIGKILL)
@@ -145,12 +147,12 @@ def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
     n = cluster_registry.find(NAME)
     place = n.folder / "mounted"
     place.mkdir()
-    command.run("mount", "--bind", tmp_path, place)
+    lab_processes.run("mount", "--bind", tmp_path, place)
     try:
         refused = running.meshkit("lab", "down", NAME, check=False)
         assert is_running(n)
     finally:
-        command.run("umount", place)
+        lab_processes.run("umount", place)
     assert refused.returncode == 1
     assert f"umount {place}" in refused.stderr
 
@@ -158,13 +160,13 @@ def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
 def test_partly_deleted_cluster_does_not_block_others(running: Lab) -> None:
     """A killed ``lab down`` can leave a network namespace without an address. That cluster can't join the WAN."""
     n = cluster_registry.find(NAME)
-    command.run("ip", "link", "delete", network.host_interface(n))
-    command.run("ip", "-n", n.namespace, "link", "delete", devices.DEVICE)
+    lab_processes.run("ip", "link", "delete", lab_network.host_interface(n))
+    lab_processes.run("ip", "-n", n.namespace, "link", "delete", tun_devices.DEVICE)
 
     running.meshkit("lab", "up", FIRST)
 
     running.meshkit("lab", "up", NAME)
-    assert command.run("ip", "-n", n.namespace, "route", "show", "dev", devices.DEVICE)
+    assert lab_processes.run("ip", "-n", n.namespace, "route", "show", "dev", tun_devices.DEVICE)
 
 
 def test_down_finishes_after_kill_at_any_time(running: Lab) -> None:

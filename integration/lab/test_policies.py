@@ -10,7 +10,7 @@ import pytest
 from lab_clusters import FIRST, SECOND, WEB_PORT, Lab, pod, service, web
 
 from meshkit.lab import cluster_registry
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

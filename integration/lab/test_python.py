@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.lab import images, interpreter
+from meshkit.lab import lab_images
 
 pytestmark = pytest.mark.lab
 
@@ -41,20 +41,20 @@ def test_python3_has_standard_library(tmp_path: Path) -> None:
 
 
 def test_python3_for_benchmarks_has_no_compiled_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(interpreter.COMPILED_VARIABLE, "0")
+    monkeypatch.setenv(lab_images.COMPILED_VARIABLE, "0")
     _unpack(tmp_path)
     assert not list(tmp_path.rglob("*.pyc"))
     subprocess.run(["chroot", tmp_path, "/usr/local/bin/python3", "-Bc", PROGRAM], capture_output=True, check=True)
 
 
 def test_image_also_has_name_that_releases_pull() -> None:
-    (image,) = (image for image in images.catalog() if image.name == images.PYTHON)
+    (image,) = (image for image in lab_images.catalog() if image.name == lab_images.PYTHON)
     assert "docker.io/library/python:3.13-slim" in image.names
 
 
 def _unpack(folder: Path) -> None:
     """Unpack the image's only layer."""
-    (image,) = (image for image in images.catalog() if image.name == images.PYTHON)
-    path = images._build(image, lambda _: None)
+    (image,) = (image for image in lab_images.catalog() if image.name == lab_images.PYTHON)
+    path = lab_images._build(image, lambda _: None)
     layer = subprocess.run(["tar", "-xOf", path, "layer.tar"], capture_output=True, check=True).stdout
     subprocess.run(["tar", "-xf", "-", "-C", folder], input=layer, check=True)

@@ -9,8 +9,8 @@ import pytest
 from lab_clusters import WEB_PORT, pod
 
 from meshkit.base.kubernetes import has_condition
-from meshkit.lab import cluster_registry, command, network
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import cluster_registry, lab_network, lab_processes
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 
@@ -52,7 +52,7 @@ def create_balancer(name, port, policy):
 def get(source, address, port=WEB_PORT, path=""):
     """Return the response to a request from a cluster's or node's namespace, or curl's exit code."""
     curl = ("curl", "--silent", "--noproxy", "*", "--max-time", "2", "--write-out", "%{onerror}%{exitcode}")
-    return command.run(*network.enter(source), *curl, f"http://{address}:{port}/{path}", check=False).strip()
+    return lab_processes.run(*lab_network.enter(source), *curl, f"http://{address}:{port}/{path}", check=False).strip()
 
 
 def read_address(zoned, cluster, name):
@@ -142,7 +142,9 @@ def test_link_between_zones_has_its_delay(zoned, cluster):
     try:
         times_ms = {
             target: float(
-                re.findall(r"= ([\d.]+)/", command.run(*network.enter(first), "ping", "-c5", "-i0.2", target))[0]
+                re.findall(
+                    r"= ([\d.]+)/", lab_processes.run(*lab_network.enter(first), "ping", "-c5", "-i0.2", target)
+                )[0]
             )
             for target in (second.address, third.address)
         }
@@ -158,7 +160,7 @@ def test_stopped_node_is_silent_until_it_starts_with_its_pods(zoned, cluster, ot
 
     zoned.meshkit("lab", "stop", node.zone)
 
-    assert command.processes(node.name) == ()
+    assert lab_processes.list_processes(node.name) == ()
     assert (get(cluster.nodes[0], address), get(cluster.nodes[0], node.address)) == ("28", "28")
     wait_for_responses(other, cluster, LOCAL_PORT, {"web-1", "web-3"})
     wait_until(lambda: not has_condition(zoned.get(cluster.name, "node", node.name), "Ready"), TIMEOUT_S, "NotReady")
@@ -179,5 +181,5 @@ def test_up_adds_a_node_and_down_leaves_nothing(zoned, cluster):
 
     zoned.meshkit("lab", "down", cluster.name)
 
-    assert [node.name for node in nodes if network.exists(node) or command.processes(node.name)] == []
+    assert [node.name for node in nodes if lab_network.exists(node) or lab_processes.list_processes(node.name)] == []
     assert not cluster.folder.exists()

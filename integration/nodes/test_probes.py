@@ -19,7 +19,7 @@ from ui.page import show
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit import Fleet, UsageError
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.control.agent_names import COLLECTOR_SELECTOR
 from meshkit.probes.pod.agent_responder import PORT
 from meshkit.probes.pod.node_protocol import CONTROL_PORT, METRICS_PORT

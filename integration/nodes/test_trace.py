@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import pytest
 from lab_clusters import WEB_PORT, pod, service, web
 
-from meshkit.lab import cluster_registry, network
-from meshkit.lab.command import run
+from meshkit.lab import cluster_registry, lab_network
+from meshkit.lab.lab_processes import run
 
 pytestmark = pytest.mark.lab
 PORT = 18_090
@@ -83,7 +83,7 @@ def test_cut_between_two_nodes_names_both_and_the_dns_pod(zoned, aks):
 
 
 def test_firewall_between_nodes_is_not_blamed_on_pod(zoned, aks):
-    nft = (*network.enter(cluster_registry.find(aks).nodes[1]), "nft")
+    nft = (*lab_network.enter(cluster_registry.find(aks).nodes[1]), "nft")
     chain = f"chain c {{ type filter hook forward priority -150; iifname eth0 tcp dport {WEB_PORT} drop; }}"
     run(*nft, "-f", "-", text=f"table ip fault {{\n{chain}\n}}\n")
     try:

@@ -21,7 +21,7 @@ from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.helm_client import HelmClient
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import entry_store, runner, service_failover, user_intentions

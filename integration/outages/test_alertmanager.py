@@ -13,7 +13,7 @@ from outages.server_program import STATE, Handler
 
 from linux_only import require_programs
 from meshkit.base.pod.pod_http import request
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.pod.outages.outage_notifications import Sender
 
 PROGRAM = "prometheus-alertmanager"

@@ -15,7 +15,7 @@ from meshkit.base.errors import DeadlineError
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.lab import cluster_registry, command
+from meshkit.lab import cluster_registry, lab_processes
 
 SHOP = "outages"
 PORT = 8080
@@ -103,11 +103,11 @@ class World:
         assert networks, f"no pod has the labels {selector}"
         try:
             for each in networks:
-                command.run("nsenter", each, "iptables", "-w", "-I", *rule)
+                lab_processes.run("nsenter", each, "iptables", "-w", "-I", *rule)
             yield
         finally:
             for each in networks:
-                command.run("nsenter", each, "iptables", "-w", "-D", *rule)
+                lab_processes.run("nsenter", each, "iptables", "-w", "-D", *rule)
 
     def _install_servers(self, name):
         container = {

@@ -11,8 +11,8 @@ from partial.programs import shop
 from partial.scoring import Replicas
 
 from meshkit.base.kubernetes import load_balancer_address
-from meshkit.lab import cluster_registry, network
-from meshkit.lab.wan.devices import DEVICE
+from meshkit.lab import cluster_registry, lab_network
+from meshkit.lab.wan.tun_devices import DEVICE
 from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT, MESH_PORT, TUNNEL_PORT
 
 GATEWAY_PORT = 8443
@@ -28,7 +28,7 @@ def injected(scene, fault):
     with ExitStack() as undo:
         if fault.where in ("link", "balancer"):
             cluster = cluster_registry.find(scene.get_cluster(fault.side))
-            undo.enter_context(disturbed(network.NAMESPACES / cluster.namespace, traffic, fault))
+            undo.enter_context(disturbed(lab_network.NAMESPACES / cluster.namespace, traffic, fault))
         else:
             assert pods, f"{fault.cell} has no pods"
         for pod in faulty:

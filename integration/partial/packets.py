@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from partial.programs import packet_queue
 
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 
 TABLE = "ip partial_fault"
 HOOKS = ("input", "forward", "output")

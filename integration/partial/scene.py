@@ -15,7 +15,7 @@ from partial.grid import PATHS, SIDES
 from partial.programs import shop
 
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.lab import command, images
+from meshkit.lab import lab_images, lab_processes
 
 NAMESPACE = "shop"
 PARTS = {
@@ -91,7 +91,7 @@ class Scene:
         namespace, label, program = PARTS[where]
         cluster = self.get_cluster(side)
         pods = self.lab.get(cluster, "-n", namespace, "pods", "-l", label)["items"]
-        processes = [Path(f"/proc/{pid}") for pid in command.processes(cluster)]
+        processes = [Path(f"/proc/{pid}") for pid in lab_processes.list_processes(cluster)]
         return [
             Pod(each["metadata"]["name"], _find_process(processes, program, each["status"]["podIP"]))
             for each in pods
@@ -158,7 +158,7 @@ def _create_object(version, kind, name, **body):
 def _create_deployment(name, arguments, *, grace_s, **more):
     container = {
         "name": "main",
-        "image": images.PYTHON,
+        "image": lab_images.PYTHON,
         "command": ["python3", "-c", Path(shop.__file__).read_text(), *arguments],
         "workingDir": "/tmp",  # noqa: S108 - in the pod
         "securityContext": RESTRICTED | {"runAsUser": 100},

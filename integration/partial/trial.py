@@ -11,7 +11,7 @@ from partial.scoring import Replicas, Score, score
 
 from meshkit.base.errors import DeadlineError
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 ACTS_S = 12.0
 SETTLES_S = 300.0

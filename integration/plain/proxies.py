@@ -8,7 +8,7 @@ import uuid
 from plain.world import RESTRICTED, SPACE, THERE, World, container
 
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 PORT, HOST = 15_001, "shop.example.test"
 GATEWAY_API = "gateway.networking.k8s.io"
@@ -42,7 +42,7 @@ def _envoy(name, cluster, status=0, marker="envoy"):
     ]
     return container(
         name,
-        image=images.ENVOY,
+        image=lab_images.ENVOY,
         command=["/usr/local/bin/envoy", *options],
         securityContext=RESTRICTED | {"runAsUser": 1337},
         startupProbe={"tcpSocket": {"port": PORT}, "periodSeconds": 1, "failureThreshold": 180},

@@ -17,7 +17,7 @@ from protocols.servers import find_postgres_program
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.lab import images, toolchain
+from meshkit.lab import lab_images, toolchain
 
 HOST = "shop.example.test"
 OTHER_HOST = "other.example.test"
@@ -59,7 +59,7 @@ def create_spec(script, port=0, user=NOBODY, folders=()):
     volumes += [{"name": "files", "secret": {"secretName": "real"}}]
     main = {
         "name": "main",
-        "image": images.PAUSE,
+        "image": lab_images.PAUSE,
         "command": ["/bin/sh", "-ec", f"cd /tmp\n{textwrap.dedent(script)}"],
         "env": [{"name": "PATH", "value": f"/usr/sbin:/usr/bin:/bin:{find_postgres_program('psql').parent}"}],
         "securityContext": {"runAsUser": user},

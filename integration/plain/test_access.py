@@ -16,7 +16,7 @@ from plain.world import HERE, LONG_S, SPACE, THERE, container, wait
 
 from meshkit import Fleet
 from meshkit.base.kubernetes import is_ready
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 pytestmark = pytest.mark.lab
 ROOT = Path(__file__).parents[2]
@@ -122,7 +122,7 @@ def test_missing_image_gets_clear_error(w, via):
 def test_containers_that_ended_are_not_reused(w):
     w.client()
     target = url(w)
-    assert "executable file not found" in w.run(target, "--yes", "--image", images.get_consul_image()).stderr
+    assert "executable file not found" in w.run(target, "--yes", "--image", lab_images.get_consul_image()).stderr
     assert w.trace(target)["verdict"] == "healthy"
     name = w.get("Pod", w.source)["spec"]["ephemeralContainers"][-1]["name"]
     w.lab.kubectl(HERE, "-n", SPACE, "exec", w.source, "-c", name, "--", "kill", "1", check=False)

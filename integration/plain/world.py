@@ -17,9 +17,8 @@ from plain import application
 from meshkit.base.kubernetes import is_ready
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab import cluster_registry, images, network, wan
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import cluster_registry, lab_images, lab_network, wan
+from meshkit.lab.lab_processes import run, wait_until
 
 HERE, THERE = FIRST, SECOND
 SPACE = f"plain-{os.getpid()}"
@@ -39,7 +38,12 @@ def wait(condition, what):
 
 
 def container(name="main", **more):
-    return {"name": name, "image": images.PYTHON, "command": ["sleep", "9999"], "securityContext": RESTRICTED} | more
+    return {
+        "name": name,
+        "image": lab_images.PYTHON,
+        "command": ["sleep", "9999"],
+        "securityContext": RESTRICTED,
+    } | more
 
 
 class World:
@@ -174,7 +178,7 @@ class World:
         return self.on_node(at, "nft", "list", "table", "ip", "meshkit_policies")
 
     def on_node(self, at, *command, text=None):
-        return run(*network.enter(self.nodes[at]), *command, text=text)
+        return run(*lab_network.enter(self.nodes[at]), *command, text=text)
 
     def filter(self, at, hook, *rules, kind="filter", priority=-150, objects=""):
         """Add rules to a node's packet filter, and return the name of their table."""

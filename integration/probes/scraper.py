@@ -17,7 +17,7 @@ import yaml
 from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 
 STARTED_S = 30.0

@@ -18,9 +18,8 @@ from lab_clusters import CUTS_LINKS, LONGEST_S, Lab
 from meshkit import BandwidthReport, Event, Fleet
 from meshkit.base.events import Finished, Started
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab import cgroups
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import isolation
+from meshkit.lab.lab_processes import run, wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
@@ -76,10 +75,10 @@ def limit_cpu(pid: int, period_us: int, undo: ExitStack) -> None:
     lines = Path(f"/proc/{pid}/cgroup").read_text().splitlines()
     groups = {each: path[1:] for _, names, path in (line.split(":", 2) for line in lines) for each in names.split(",")}
     if "cpu" in groups:
-        folder = cgroups.ROOT / "cpu" / groups["cpu"]
+        folder = isolation.CGROUP_ROOT / "cpu" / groups["cpu"]
         values = {folder / "cpu.cfs_quota_us": "1000", folder / "cpu.cfs_period_us": str(period_us)}
     else:
-        values = {cgroups.ROOT / groups[""] / "cpu.max": f"1000 {period_us}"}
+        values = {isolation.CGROUP_ROOT / groups[""] / "cpu.max": f"1000 {period_us}"}
 
     def restore(file: Path, text: str) -> None:
         with suppress(FileNotFoundError):  # a temporary pod is gone

@@ -11,7 +11,7 @@ import pytest
 
 from fakes.local_pods import LocalPods
 from meshkit.base.events import ignore
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.bandwidth_settings import Settings
 from meshkit.probes.bandwidth.transfers import Container

@@ -14,7 +14,7 @@ import pytest
 from federation.mesh import SETTLED_S, Mesh
 from lab_clusters import DELAY_S, FIRST, SECOND
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 

@@ -18,7 +18,7 @@ from ui.page import is_down, show
 
 from meshkit import Fleet
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.plain.plain_agents import DEADLINE_S
 from meshkit.probes.pod import agent_responder

@@ -18,7 +18,7 @@ from federation.mesh import NAMESPACE, Mesh, wait_for, writes
 from lab_clusters import CUTS_LINKS, FIRST, SECOND
 from probes.seen import Seen, Series, probe, results, wait_for_probes
 
-from meshkit.lab import command
+from meshkit.lab import lab_processes
 from meshkit.probes.evaluation.connection_layers import LAYERS
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
@@ -242,7 +242,7 @@ def _restarts(mesh: Mesh, name: str) -> int:
 
 def _process(cluster: str, begin: bytes) -> int:
     """Return the ID of a cluster's only process whose program or command line starts with this text."""
-    (found,) = (pid for pid in command.processes(cluster) if _is(pid, begin))
+    (found,) = (pid for pid in lab_processes.list_processes(cluster) if _is(pid, begin))
     return found
 
 

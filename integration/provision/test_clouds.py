@@ -16,7 +16,7 @@ from provision.mocks.base import OUTBOUND, PROJECT, UUID
 from provision.sandbox import CLUSTERS
 
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.long
 

@@ -7,9 +7,9 @@ from meshkit.base.errors import DeadlineError
 from meshkit.base.events import ignore
 from meshkit.clusters import clients
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.provision import emptying, losses
-from meshkit.provision.records import Record
-from meshkit.provision.spec import ClusterSpec
+from meshkit.provision import cluster_losses
+from meshkit.provision.cluster_records import Record
+from meshkit.provision.cluster_spec import ClusterSpec
 
 pytestmark = pytest.mark.lab
 STORAGE = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
@@ -41,20 +41,20 @@ def test_empty_deletes_what_it_can_and_lists_the_rest(empty, monkeypatch):
     impatient, patient = (clients.connect([PlainCluster(name, name)], ignore, seconds) for seconds in (0, 600))
     record = Record(name, name, ClusterSpec(cloud="aws"))
 
-    with pytest.raises(losses.UnplannedError, match="persistentvolumeclaim/data-db-0"):
-        emptying.empty(impatient, record, force=True)
+    with pytest.raises(cluster_losses.UnplannedError, match="persistentvolumeclaim/data-db-0"):
+        cluster_losses.empty_cluster(impatient, record, force=True)
     assert "deletionTimestamp" not in empty.get(name, "service/stuck")["metadata"]
-    planned = losses.read(patient.kube[name], record).deletions
+    planned = cluster_losses.read(patient.kube[name], record).deletions
     assert [each.kind for each in planned] == ["Cluster", "PersistentVolumeClaim", "PersistentVolume"]
     for session in (impatient, patient):
         session.approvals.add(planned)
 
     with pytest.raises(DeadlineError, match="service/stuck"):
-        emptying.empty(impatient, record, force=False)
+        cluster_losses.empty_cluster(impatient, record, force=False)
     assert "deletionTimestamp" not in empty.get(name, "pvc/data-db-0")["metadata"]
-    assert "service/stuck in namespace default" in emptying.empty(impatient, record, force=True)
+    assert "service/stuck in namespace default" in cluster_losses.empty_cluster(impatient, record, force=True)
 
     empty.kubectl(name, "patch", "service/stuck", "--type=merge", "-p", '{"metadata": {"finalizers": null}}')
-    left = emptying.empty(patient, record, force=False)
+    left = cluster_losses.empty_cluster(patient, record, force=False)
     assert {"volume vol-1 with reclaim policy Retain", "volume vol-2 with reclaim policy Delete"} <= set(left)
     assert empty.kubectl(name, "get", "service,pvc", "-o", "name").split() == ["service/kubernetes"]

@@ -14,7 +14,7 @@ from linux_only import require_programs
 from meshkit.base.errors import UsageError
 from meshkit.clusters.backends.helm_deployer import HelmDeployer
 from meshkit.deploy import app_yaml, release_charts
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 
 ARCHIVE = "backend-0.1.0.tgz"
 

@@ -14,9 +14,9 @@ import released
 from contracts.release_data import CLAIM, NAME, ReleaseData, create_objects, encode
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.deploy import records
-from meshkit.deploy.revisions import Revisions
-from meshkit.lab.waiting import wait_until
+from meshkit.deploy import release_records
+from meshkit.deploy.helm_revisions import Revisions
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -104,13 +104,13 @@ class Driver:
         with subprocess.Popen(command, env=self._lab.environment, stdout=subprocess.DEVNULL) as process:
 
             def is_due():
-                seen.add(str((self.stored.list_statuses(), records.read(self.kube, self.namespace, NAME))))
+                seen.add(str((self.stored.list_statuses(), release_records.read(self.kube, self.namespace, NAME))))
                 return len(seen) > number // 2 or process.poll() is not None
 
             wait_until(is_due, WAIT_S, "the command's writes", poll_s=0.02)
             process.kill()
         wait_until(lambda: self._call("pgrep", "-f", f"helm.*{self.namespace}").returncode == 1, WAIT_S, "Helm's end")
-        self.kube.delete(Ref("Lease", records.PREFIX + NAME, self.namespace))
+        self.kube.delete(Ref("Lease", release_records.PREFIX + NAME, self.namespace))
 
     def helm(self, *arguments, **options):
         return self._call(*self._helm, *arguments, **options)

@@ -13,7 +13,7 @@ from containers.podman import start_podman
 
 from meshkit import __version__
 from meshkit.base.errors import MeshkitError
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "docs/operations/examples"

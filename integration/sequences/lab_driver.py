@@ -14,7 +14,7 @@ from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 PROGRAM = Path(__file__).with_name("caller_program.py").read_text()
 KUBERNETES_S = 300

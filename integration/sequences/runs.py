@@ -23,7 +23,7 @@ from sequences.steps import NAMES, Step, draw_steps
 from sequences.teams import BYSTANDER, PLAIN, TARGETS, Export, Namespace, Port, Service, Team
 from sequences.verifier import Verifier
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 SEED_VARIABLE = "MESHKIT_TEST_SEED"
 STEPS_VARIABLE = "MESHKIT_TEST_STEPS"

@@ -12,9 +12,9 @@ import pytest
 from federation.mesh import wait_for
 from lab_clusters import FIRST, PAIR, SECOND
 
-from meshkit.lab import cluster_registry, network
-from meshkit.lab.command import run
-from meshkit.lab.traffic import nat
+from meshkit.lab import cluster_registry, lab_network
+from meshkit.lab.lab_processes import run
+from meshkit.lab.traffic import cloud_rules
 
 pytestmark = pytest.mark.lab
 
@@ -55,13 +55,13 @@ def list_nodes():
 
 def count_ports():
     """Return the used ports of each cluster's node."""
-    return [max(nat.count_used_ports(node).values(), default=0) for node in list_nodes()]
+    return [max(cloud_rules.count_used_ports(node).values(), default=0) for node in list_nodes()]
 
 
 def free_ports():
     """Free the ports of closed connections, instead of waiting for two minutes. Open ones take theirs again."""
     for node in list_nodes():
-        run(*network.enter(node), "nft", "flush", "set", "ip", f"meshkit_{nat.TABLE}", "used_ports")
+        run(*lab_network.enter(node), "nft", "flush", "set", "ip", f"meshkit_{cloud_rules.NAT_TABLE}", "used_ports")
 
 
 @contextmanager

@@ -8,8 +8,8 @@ from federation.mesh import wait_for
 from lab_clusters import FIRST, LONGEST_S, WEB_PORT, pod, service, web
 from strict.kubelets import COUNT_INSTANCES, RESTRICTED, wait_for_eviction
 
-from meshkit.lab import cluster_registry, images, toolchain
-from meshkit.lab.strict import dns_cache
+from meshkit.lab import cluster_registry, lab_images, toolchain
+from meshkit.lab.strict import strict_profile
 
 pytestmark = pytest.mark.lab
 
@@ -122,7 +122,7 @@ def test_pods_ask_cache_instead_of_coredns(strict, namespace):
     assert f"Address: {prefix}.0.1\n" in look_up("kubernetes.default.svc.cluster.local")
     # Only the cache reports that other names don't exist.
     assert "NXDOMAIN" in look_up("name.test")
-    assert "SERVFAIL" in look_up("name.test", f"{prefix}.{dns_cache.UPSTREAM_HOST}")
+    assert "SERVFAIL" in look_up("name.test", f"{prefix}.{strict_profile.UPSTREAM_HOST}")
 
 
 def test_policy_loses_its_25th_port(strict, namespace):
@@ -160,7 +160,7 @@ def test_kubelet_evicts_pod_with_full_volume(strict, namespace):
 
 def test_user_of_pod_has_usual_number_of_inotify_instances(strict, namespace):
     name = namespace(FIRST)
-    container = {"image": images.PYTHON, "securityContext": RESTRICTED | {"runAsUser": 61_000}}
+    container = {"image": lab_images.PYTHON, "securityContext": RESTRICTED | {"runAsUser": 61_000}}
     strict.apply(FIRST, name, pod("client", "sleep infinity", container=container))
     count = ("-n", name, "exec", "client", "--", "python3", "-c", COUNT_INSTANCES)
     wait_for(lambda: strict.kubectl(FIRST, *count).strip() == "128", "a limit of 128 instances")

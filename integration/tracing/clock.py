@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from os import kill
 from pathlib import Path
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 PROGRAM_HEADER, DYNAMIC_ENTRY, SYMBOL = struct.Struct("<IIQQQQQQ"), struct.Struct("<QQ"), struct.Struct("<IBBHQQ")
 PT_DYNAMIC, DT_STRTAB, DT_SYMTAB = 2, 5, 6

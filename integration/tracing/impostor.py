@@ -20,7 +20,7 @@ from tracing.workload import ENVOY_IMAGE, NAMESPACE, PORT, SIDECAR_PORT
 from tracing.world import SETTLED_S, World
 
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 NAME = "impostor"
 TYPE = "type.googleapis.com/envoy.extensions"

@@ -17,7 +17,7 @@ from typing import Any
 from lab_clusters import CONSUL_IMAGE, CONSUL_VERSION, ENVOY_VERSION_CHECK, Lab
 
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.federation.context import Context
 
 NAMESPACE = "consul"

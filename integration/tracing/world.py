@@ -21,8 +21,8 @@ from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.follow_ups.sidecar_follow_ups import conclude
 from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
 from meshkit.lab import cluster_registry, wan
+from meshkit.lab.lab_processes import wait_until
 from meshkit.lab.topology import Cluster
-from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.report import trace_output

@@ -15,8 +15,8 @@ from unattended.world import NAMESPACES, SIDES, get_local_route, get_other
 
 from meshkit.base.kubernetes import load_balancer_address
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.lab import command, network
-from meshkit.lab.waiting import wait_until
+from meshkit.lab import lab_network, lab_processes
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.services.expose.pod.proxy_names import SELECTOR as PROXY_SELECTOR
 
@@ -101,11 +101,13 @@ def move_load_balancer(world, side, random):
     new = random.choice([each for each in addresses if each != old])
     ingress = [{"ip": new}]
     service = world.kube[side].patch(ref, {"status": {"loadBalancer": {"ingress": ingress}}}, subresource="status")
-    rules = (*network.enter(cluster), "nft", "list", "ruleset")
-    wait_for(lambda: f"daddr {new} " in command.run(*rules), "the load balancer's new address")
+    rules = (*lab_network.enter(cluster), "nft", "list", "ruleset")
+    wait_for(lambda: f"daddr {new} " in lab_processes.run(*rules), "the load balancer's new address")
     for port in service["spec"]["ports"]:
         match = ("--proto", "tcp", "--orig-dst", old, "--orig-port-dst", str(port["port"]))
-        command.run(*network.enter(cluster), "conntrack", "--delete", *match, check=False)  # fails without matches
+        lab_processes.run(
+            *lab_network.enter(cluster), "conntrack", "--delete", *match, check=False
+        )  # fails without matches
 
 
 # Addresses, links and API servers
@@ -134,7 +136,7 @@ def link_cut(world, side, random):
 @add(CALM, 0)
 def control_plane_down(world, side, random):
     try:
-        command.kill_all(world.names[side])  # the nodes' processes have other names
+        lab_processes.kill_all(world.names[side])  # the nodes' processes have other names
         time.sleep(random.uniform(10, 30))
     finally:
         world.lab.meshkit("lab", "up", world.names[side])

@@ -9,7 +9,7 @@ from statistics import median
 from unattended.world import SIDES, UNAVAILABLE
 
 from meshkit.base.kubernetes import get_value
-from meshkit.lab import cgroups
+from meshkit.lab import isolation
 from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER
 
 MIB = 1 << 20
@@ -71,10 +71,10 @@ def is_growing(quarters, container):
 
 def _read_bytes(cluster, container):
     """Return a container's memory without cached files, with cgroup v1 or v2. Return 0 if it has ended."""
-    root = cgroups.ROOT / "memory" if (cgroups.ROOT / "memory").is_dir() else cgroups.ROOT
+    root = isolation.CGROUP_ROOT / "memory" if (isolation.CGROUP_ROOT / "memory").is_dir() else isolation.CGROUP_ROOT
     for node in cluster.nodes:
         for pods in ("kubepods/pod*", "kubepods/b*/pod*"):
-            for file in (root / cgroups.name(node)).glob(f"{pods}/{container}/memory.stat"):
+            for file in (root / isolation.get_cgroup_name(node)).glob(f"{pods}/{container}/memory.stat"):
                 values = dict(line.split() for line in file.read_text().splitlines())
                 return sum(int(values.get(key, 0)) for key in ("rss", "anon", "shmem"))
     return 0

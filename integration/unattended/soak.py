@@ -13,7 +13,7 @@ from unattended.memory import Memory
 from unattended.steps import StepRunner, describe_error
 from unattended.world import World
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 NAMES = (f"{PREFIX}{WORKER}-soak-a", f"{PREFIX}{WORKER}-soak-b")
 CALM_SHARE = 0.35

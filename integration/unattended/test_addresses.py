@@ -9,7 +9,7 @@ from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 
 from meshkit.base.kubernetes import load_balancer_address
 from meshkit.base.pod.keeper_addresses import CONFIG_MAP, get_addresses
-from meshkit.lab import cluster_registry, command, network, toolchain
+from meshkit.lab import cluster_registry, lab_network, lab_processes, toolchain
 from meshkit.mesh.consul.consul_names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
 from released import COMMITS, extract
 
@@ -58,7 +58,7 @@ def mesh(unfederated: Mesh, tmp_path_factory):
 
 
 def run_nft(name, text):
-    command.run(*network.enter(cluster_registry.find(name)), "nft", text)
+    lab_processes.run(*lab_network.enter(cluster_registry.find(name)), "nft", text)
 
 
 def read_address(mesh, name):
@@ -183,7 +183,7 @@ def test_resync_and_restart_keep_the_new_address(mesh):
     before = read_entry(mesh, name)
     helm = (str(toolchain.tool("helm")), f"--kubeconfig={mesh.lab.kubeconfig}", f"--kube-context={name}")
     for release in ("consul", "mesh-probe"):
-        manifests = command.run(*helm, "-n", NAMESPACE, "get", "manifest", release)
+        manifests = lab_processes.run(*helm, "-n", NAMESPACE, "get", "manifest", release)
         mesh.lab.kubectl(name, "apply", "-f", "-", text=manifests)
     mesh.kubectl(name, "rollout", "restart", "deployment", GATEWAY)
     mesh.kubectl(name, "rollout", "status", "deployment", GATEWAY, "--timeout=120s")

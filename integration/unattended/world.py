@@ -18,7 +18,7 @@ from meshkit.base.kubernetes import has_condition
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.lab import api, cluster_registry
+from meshkit.lab import cluster_registry, lab_api
 
 UNAVAILABLE = (MeshkitError, OSError, HTTPException, AssertionError)
 """The errors of reads while a pod, a node or an API server is down. ``Lab.kubectl`` raises AssertionError."""
@@ -91,7 +91,7 @@ class World:
 
     def list_pods(self, side):
         """Return the pods of meshkit and the applications."""
-        found = api.request(self.clusters[side], "GET", "/api/v1/pods")["items"]
+        found = lab_api.request(self.clusters[side], "GET", "/api/v1/pods")["items"]
         return [each for each in found if each["metadata"]["namespace"] in NAMESPACES]
 
     def read_alerts(self, side):

@@ -18,7 +18,7 @@ from federation.mesh import NAMESPACE, Mesh
 from lab_clusters import CONSUL_VERSION
 
 import meshkit
-from meshkit.lab import images
+from meshkit.lab import lab_images
 from meshkit.mesh.consul import versions as facts
 from meshkit.mesh.consul.versions import get_series
 
@@ -109,7 +109,7 @@ def versions(mesh: Mesh) -> dict[str, str]:
 
 def _change_tag(folder: Path, version: str) -> Path:
     """Return an archive of the lab's Consul image with another tag."""
-    consul = next(image for image in images.catalog() if image.name == images.get_consul_image())
+    consul = next(image for image in lab_images.catalog() if image.name == lab_images.get_consul_image())
     path = folder / f"consul-{version}.tar"
-    images._write_archive(replace(consul, name=consul.name.replace(OLD, version)), path)
+    lab_images._write_archive(replace(consul, name=consul.name.replace(OLD, version)), path)
     return path

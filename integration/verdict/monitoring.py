@@ -16,7 +16,7 @@ from lab_clusters import pod
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab import images
+from meshkit.lab import lab_images
 
 IMAGE = "meshkit.local/prometheus:1"
 NAMESPACE = "monitoring"
@@ -45,7 +45,7 @@ class Monitoring:
 
     def install(self):
         program = {"/usr/bin/prometheus": Path(shutil.which("prometheus"))}
-        image = images._build(images.Image(IMAGE, program, "100", ("/bin/sh",)), ignore)
+        image = lab_images._build(lab_images.Image(IMAGE, program, "100", ("/bin/sh",)), ignore)
         self._shop.lab.meshkit("lab", "load", str(image), f"--cluster={self._shop.get_context(self._datacenter)}")
         groups = [
             *self._render_rules("quick", {"down": f"{WAITING_S}s", "window": "20s"}),

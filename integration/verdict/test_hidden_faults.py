@@ -19,7 +19,7 @@ from verdict.views import Views, open_page
 
 from hint_commands import find_commands
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 pytestmark = pytest.mark.lab
 AVOIDED = "application_pod_avoided"

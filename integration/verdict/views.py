@@ -11,7 +11,7 @@ from ui.test_lab import read_overview
 
 import meshkit
 from meshkit.base.errors import DeadlineError
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 LONGEST_S = 240.0
 """Consul can need minutes to recover from a cut link."""

@@ -27,18 +27,14 @@ from meshkit.base.model.changes import Approvals
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.deploy import app_yaml, release_charts, release_values, value_settings
-from meshkit.deploy.app_yaml import App
-from meshkit.deploy.outcomes import ClusterChange, Rollout
-from meshkit.deploy.plan_description import describe_rollout
-from meshkit.deploy.planning import Planner
-from meshkit.deploy.release import Release, Wait
+from meshkit.deploy import app_yaml, release_charts, release_values
+from meshkit.deploy.app_yaml import App, OnFailure, Release, Wait
 from meshkit.deploy.release_charts import ChartArchive
-from meshkit.deploy.strategy import OnFailure
-from meshkit.deploy.target import Plan
-from meshkit.deploy.target_factory import TargetFactory
+from meshkit.deploy.release_outcomes import ClusterChange, Rollout
+from meshkit.deploy.release_planner import Planner, TargetFactory
+from meshkit.deploy.release_plans import Plan
 from meshkit.deploy.traffic_control import TrafficControl
-from meshkit.deploy.waves import Waves
+from meshkit.deploy.waves import Waves, describe_rollout
 from meshkit.mesh.federation.caller import Caller
 from meshkit.report import formatting, release_output
 
@@ -188,9 +184,9 @@ def _apply_options(release: Release, request: DeployRequest) -> Release:
     return release.model_copy(update={"wait": wait, "placeholders": placeholders})
 
 
-def _read_settings(request: DeployRequest) -> list[value_settings.Setting]:
-    typed = (each for text in request.settings for each in value_settings.parse(text))
-    texts = (each for text in request.text_settings for each in value_settings.parse(text, as_text=True))
+def _read_settings(request: DeployRequest) -> list[release_values.Setting]:
+    typed = (each for text in request.settings for each in release_values.parse_settings(text))
+    texts = (each for text in request.text_settings for each in release_values.parse_settings(text, as_text=True))
     return [*typed, *texts]
 
 

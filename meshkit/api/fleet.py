@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice
     from meshkit.api.release_access import ReleaseChoice
     from meshkit.base.model.federation_state import FederationState
-    from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
+    from meshkit.deploy.release_outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
     from meshkit.diagnosis.trace.plain.plain_arguments import Via
     from meshkit.mesh.federation.caller import Caller

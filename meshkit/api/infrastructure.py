@@ -16,10 +16,10 @@ from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.mesh_yaml import mesh_file
 from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
 from meshkit.mesh.federation.state_directory import FederationIdentity, State
-from meshkit.provision import configuration
+from meshkit.provision import tofu_configuration
 from meshkit.provision.cloud_provider import CloudProvider
 from meshkit.provision.clouds import CLOUDS
-from meshkit.provision.inventory import Inventory, list_federations
+from meshkit.provision.cluster_inventory import Inventory, list_federations
 from meshkit.provision.lab_provider import LabProvider
 from meshkit.provision.provisioner import Provisioner
 from meshkit.report.provision_output import sum_cost
@@ -88,5 +88,5 @@ def render(caller: Caller, file: str, folder: Path | None) -> tuple[Path, ...]:
     if not specs:
         raise UsageError(f"{file} describes no cluster in a cloud", hint="set a datacenter's keys cloud and region")
     return gitops_files.write_tree(
-        folder, configuration.render(described.federation.name, specs, described.backend), {}
+        folder, tofu_configuration.render(described.federation.name, specs, described.backend), {}
     )

@@ -16,16 +16,13 @@ from meshkit.clusters import clients
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import differences, healing, inspection, losses, records, release_status, revisions, rollbacks
-from meshkit.deploy.candidates import Candidates
-from meshkit.deploy.field_types import LABEL, MAX_LABEL_LENGTH
-from meshkit.deploy.outcomes import UNREACHABLE, ClusterChange, HistoryEntry, ReleaseStatus, Rollout
-from meshkit.deploy.records import Record
-from meshkit.deploy.release import MAX_RELEASE_NAME_LENGTH, RELEASE_NAME
-from meshkit.deploy.release_status import Sighting
-from meshkit.deploy.revisions import Revision
-from meshkit.deploy.run import Run
-from meshkit.deploy.site import Site
+from meshkit.deploy import helm_revisions, object_differences, object_drift, release_losses, release_records, rollbacks
+from meshkit.deploy.app_yaml import LABEL_PATTERN, MAX_LABEL_LENGTH, MAX_RELEASE_NAME_LENGTH, RELEASE_NAME
+from meshkit.deploy.helm_revisions import Revision, Site
+from meshkit.deploy.release_outcomes import UNREACHABLE, ClusterChange, HistoryEntry, ReleaseStatus, Rollout
+from meshkit.deploy.release_placement import Candidates
+from meshkit.deploy.release_records import Record, Sighting
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.mesh.federation.caller import Caller
 from meshkit.report import release_output
@@ -47,7 +44,7 @@ class _Search:
 
     def require_permissions(self) -> None:
         """Raise ForbiddenError if the user may not search a cluster that has a release, or may have the only ones."""
-        releases = release_status.group(self.seen).values()
+        releases = release_records.group_sightings(self.seen).values()
         for errors in [self.find_missing(each) for each in releases] or [dict(self.errors)]:
             denials.require_none((f"the releases in {name}", error.text) for name, error in errors.items())
 
@@ -68,14 +65,14 @@ def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, .
 
         def inspect(each: ReleaseStatus) -> ReleaseStatus:
             try:
-                return inspection.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
+                return object_drift.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
             except (UnreachableError, ForbiddenError) as error:
                 denials.require_none([(f"release {each.name} in {each.cluster}", error.text)])
                 return replace(each, state=UNREACHABLE, detail=error.text)
 
-        found = call_each(inspect, release_status.summarize(search.seen))
-        for (namespace, name), sightings in release_status.group(search.seen).items():
-            skipped = records.find_newest(each.record for each in sightings.values()).extent.skipped
+        found = call_each(inspect, release_records.summarize(search.seen))
+        for (namespace, name), sightings in release_records.group_sightings(search.seen).items():
+            skipped = release_records.find_newest(each.record for each in sightings.values()).extent.skipped
             found += [
                 ReleaseStatus(
                     name,
@@ -98,7 +95,7 @@ def read_history(caller: Caller, choice: ReleaseChoice) -> tuple[HistoryEntry, .
         found: list[HistoryEntry] = []
         for cluster, sightings in search.seen.items():
             for sighting in sightings:
-                found += release_status.list_history(cluster, sighting)
+                found += release_records.list_history(cluster, sighting)
     return tuple(sorted(found, key=lambda each: (each.started, each.cluster)))
 
 
@@ -107,7 +104,7 @@ def heal(caller: Caller, choice: ReleaseChoice, *, secrets: bool, dry_run: bool)
     with _search(caller, choice) as search:
         results = []
         errors = {}
-        for (namespace, name), sightings in release_status.group(search.seen).items():
+        for (namespace, name), sightings in release_records.group_sightings(search.seen).items():
             try:
                 skipped = search.require_complete(sightings)
                 session = search.found.open(
@@ -129,7 +126,7 @@ def heal(caller: Caller, choice: ReleaseChoice, *, secrets: bool, dry_run: bool)
 def heal_release(caller: Caller, session: Session[PlainCluster], name: str, *, secrets: bool, dry_run: bool) -> Rollout:
     """Undo the changes by hand to one release. Only with ``secrets``, discard values in its Secrets."""
     sites = _read_sites(session, name)
-    repairs = healing.find_repairs(session, sites, secrets=secrets)
+    repairs = object_drift.find_repairs(session, sites, secrets=secrets)
     changes = (
         ClusterChange(
             cluster,
@@ -142,12 +139,12 @@ def heal_release(caller: Caller, session: Session[PlainCluster], name: str, *, s
         for number, (cluster, found) in enumerate(repairs.items(), 1)
     )
     namespace = next((each.namespace for each in session.clusters), "")
-    deletions = healing.list_deletions(repairs)
+    deletions = object_drift.list_deletions(repairs)
     result = Rollout(name=name, namespace=namespace, version="", clusters=tuple(changes), deletions=deletions)
     if repairs and not dry_run:
         _confirm(caller, session, result, f"undo these changes to {name}?")
         with Run(session, sites) as run:
-            healing.heal(run, secrets=secrets)
+            object_drift.heal(run, secrets=secrets)
     return result
 
 
@@ -155,7 +152,7 @@ def roll_back(caller: Caller, choice: ReleaseChoice, *, parallel: int, dry_run: 
     """Undo the last rollout of a release. A second call changes nothing."""
     with _open_release(caller, choice, parallel) as (access, everywhere, known, skipped):
         goals = rollbacks.find_goals(known)
-        newest = records.find_newest(each.record for each in known.values())
+        newest = release_records.find_newest(each.record for each in known.values())
         sites = {
             name: each
             for name, each in known.items()
@@ -182,8 +179,8 @@ def roll_back(caller: Caller, choice: ReleaseChoice, *, parallel: int, dry_run: 
 def delete(caller: Caller, choice: ReleaseChoice, *, parallel: int, keep_history: bool, dry_run: bool) -> Rollout:
     """Uninstall a release, and remove its exposures and its history."""
     with _open_release(caller, choice, parallel) as (access, session, sites, skipped):
-        goals = {name: revisions.ABSENT for name, each in sites.items() if each.record.is_member}
-        traffic = _open_traffic(access, session, records.find_newest(each.record for each in sites.values()))
+        goals = {name: helm_revisions.ABSENT for name, each in sites.items() if each.record.is_member}
+        traffic = _open_traffic(access, session, release_records.find_newest(each.record for each in sites.values()))
         result = _describe(session, sites, goals, skipped)
         if not dry_run:
             deployer = clients.open_deployer(caller.timeout_s)
@@ -205,7 +202,7 @@ def _check_names(choice: ReleaseChoice) -> None:
     """Raise UsageError if Helm would refuse the release's name, or Kubernetes the namespace's."""
     for noun, word, pattern, length in (
         ("release", choice.name, RELEASE_NAME, MAX_RELEASE_NAME_LENGTH),
-        ("namespace", choice.namespace, LABEL, MAX_LABEL_LENGTH),
+        ("namespace", choice.namespace, LABEL_PATTERN, MAX_LABEL_LENGTH),
     ):
         if word and (len(word) > length or not re.fullmatch(pattern, word)):
             raise UsageError(f"{word!r} is not the name of a {noun}", "list the releases: meshkit deploy status")
@@ -219,7 +216,7 @@ def _search(caller: Caller, choice: ReleaseChoice) -> Iterator[_Search]:
         found = access.select()
         session = found.session
         seen, errors = session.try_each(
-            lambda each: release_status.read_sightings(session.kube[each.name], choice.namespace, choice.name)
+            lambda each: release_records.read_sightings(session.kube[each.name], choice.namespace, choice.name)
         )
         session.raise_errors(
             {k: v for k, v in errors.items() if not isinstance(v, ForbiddenError | UnreachableError)},
@@ -252,7 +249,7 @@ def _open_release(
             "expected the name of a release, and at least 1 for parallel", "list the releases: meshkit deploy status"
         )
     with _search(caller, choice) as search:
-        groups = release_status.group(search.seen)
+        groups = release_records.group_sightings(search.seen)
         ((namespace, name), sightings), *others = groups.items()
         if others:
             raise UsageError(
@@ -289,8 +286,10 @@ def _describe(
         site = sites[cluster.name]
         goal = goals[cluster.name]
         site.require_idle()
-        transition = losses.plan_rollback(session.kube[cluster.name], site, goal)
-        lines = differences.compare_objects(transition.old, transition.new, record.namespace, transition.find_kept())
+        transition = release_losses.plan_rollback(session.kube[cluster.name], site, goal)
+        lines = object_differences.compare_objects(
+            transition.old, transition.new, record.namespace, transition.find_kept()
+        )
         change = ClusterChange(
             cluster.name,
             action="rollback" if goal.number else "uninstall",

@@ -28,12 +28,11 @@ from meshkit.mesh.federation.desired import default_settings, desired_state
 from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.mesh_yaml.mesh_file import DIGITS, MeshFile
 from meshkit.mesh.federation.state_directory import State
-from meshkit.provision import contexts
+from meshkit.provision import provisioned_contexts, quota_check
 from meshkit.provision.clouds import LAB
-from meshkit.provision.inventory import Inventory
+from meshkit.provision.cluster_inventory import Inventory
+from meshkit.provision.cluster_records import Plan
 from meshkit.provision.provisioner import Provisioner
-from meshkit.provision.quotas import comparison
-from meshkit.provision.records import Plan
 from meshkit.report import provision_output
 
 
@@ -71,7 +70,7 @@ def bring_up(caller: Caller, described: MeshFile, file: str, options: Options) -
         resolved = desired_state.resolve_file(described, existing)  # refuses before the clusters are created
         wider = widenings.find_in_clusters(inventory.clusters, plans)
         if not options.skip_quota_check:
-            comparison.check(inventory, plans)
+            quota_check.check(inventory, plans)
         doomed = [plan.record.name for plan in plans if plan.old]
         removal = Removal((), None, ends_federation=False, losses=())
         if doomed:
@@ -163,7 +162,7 @@ def _delete_clusters(
 ) -> None:
     for record in provisioner.inventory.clusters.values():
         if record.name in described.clusters:  # another operator may have created it
-            contexts.add(provisioner.inventory, record)
+            provisioned_contexts.add(provisioner.inventory, record)
     deprovisioning.remove(caller, provisioner, removal, force=force)
 
 

@@ -12,8 +12,8 @@ from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.deploy import routed_services
-from meshkit.deploy.candidates import Candidates
-from meshkit.deploy.records import Extent
+from meshkit.deploy.release_placement import Candidates
+from meshkit.deploy.release_records import Extent
 from meshkit.mesh.federation.caller import Caller
 
 if TYPE_CHECKING:

@@ -22,11 +22,10 @@ from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
-from meshkit.deploy import app_yaml, placement, preview, release_charts, release_values
-from meshkit.deploy.app_yaml import App
-from meshkit.deploy.candidates import Candidates
-from meshkit.deploy.release import Release
+from meshkit.deploy import app_yaml, release_charts, release_placement, release_preview, release_values
+from meshkit.deploy.app_yaml import App, Release
 from meshkit.deploy.release_charts import ChartArchive
+from meshkit.deploy.release_placement import Candidates
 from meshkit.mesh.federation import gitops_files
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedRelease, Repository
@@ -61,7 +60,7 @@ def render(
             charts |= {source.path: source.local} if source.local else {}
             for cluster in _place(caller, release, found):
                 values = _get_public_values(release, found, cluster)
-                with preview.explain_failure(release.name, cluster, values):
+                with release_preview.explain_failure(release.name, cluster, values):
                     deployer.render(
                         ReleaseName("", release.namespace, release.name),
                         Installation(chart.path, values),
@@ -122,7 +121,9 @@ def _place(caller: Caller, release: Release, found: Candidates) -> list[PlainClu
         found.require_match(word, "valuesByTag", release)
     if ignored := sorted(release.model_fields_set & {"checks", "expose", "rollout"}):
         caller.observe(Note(f"release {release.name}: only meshkit deploy uses {', '.join(ignored)}"))
-    return list(map(found.session.get_cluster, placement.place(release, found, members=(), measure=lambda *_: {})[0]))
+    return list(
+        map(found.session.get_cluster, release_placement.place(release, found, members=(), measure=lambda *_: {})[0])
+    )
 
 
 def _get_public_values(release: Release, found: Candidates, cluster: PlainCluster) -> release_values.Values:

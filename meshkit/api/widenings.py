@@ -10,7 +10,7 @@ from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.provision.clouds import LAB
-from meshkit.provision.records import Plan, Record
+from meshkit.provision.cluster_records import Plan, Record
 from meshkit.report.plan_output import describe_change
 from meshkit.services.expose.planning.site_configs import SYSTEM_NAMESPACES
 

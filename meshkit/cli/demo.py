@@ -62,7 +62,7 @@ def demo(
       meshkit demo --app-only aks eks
       meshkit demo --app-only --down
     """
-    from meshkit.lab import preflight
+    from meshkit.lab import lab_preflight
 
     if app_only:
         _change_application(federation, clusters or (), port, change, down=down)
@@ -75,7 +75,7 @@ def demo(
             "--federation needs --app-only",
             hint="add --app-only: meshkit demo --app-only aks eks --federation NAME",
         )
-    preflight.require_root()
+    lab_preflight.require_root()
     if down:
         _remove(clusters or ())
     else:

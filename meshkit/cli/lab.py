@@ -18,7 +18,7 @@ from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import Output
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.toolchain import LAB
-from meshkit.lab.traffic import settings
+from meshkit.lab.traffic import traffic_settings
 from meshkit.lab.wan import Link
 from meshkit.report.formatting import Table
 
@@ -107,15 +107,15 @@ class TrafficOptions:
         typer.Option(metavar="DURATION", help="Time between resets of all connections to the API server. 0s is off."),
     ] = None
 
-    def parse(self) -> settings.SettingsChange:
+    def parse(self) -> traffic_settings.SettingsChange:
         """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
         from meshkit.base.config import units
         from meshkit.lab import wan
-        from meshkit.lab.traffic import settings
+        from meshkit.lab.traffic import traffic_settings
 
-        openings = settings.Openings(api_server=self.open_api_server)
+        openings = traffic_settings.Openings(api_server=self.open_api_server)
         for port in self.open_port or ():
-            openings |= settings.parse_port(port)
+            openings |= traffic_settings.parse_port(port)
         delay = self.load_balancer_delay
         delay_s = (
             None
@@ -123,7 +123,7 @@ class TrafficOptions:
             else units.parse_duration_option("--load-balancer-delay", delay, least_s=0, most_s=MAX_DURATION_S)
         )
         cuts = self.api_cut_every
-        return settings.SettingsChange(
+        return traffic_settings.SettingsChange(
             firewall=self.firewall,
             openings=openings,
             load_balancer_delay_s=delay_s,
@@ -152,9 +152,9 @@ def _clusters(incomplete: str) -> list[str]:
 
 def _places(incomplete: str) -> list[str]:
     """Complete the names of the lab's clusters, zones and nodes."""
-    from meshkit.lab import cluster_registry, places
+    from meshkit.lab import cluster_registry, topology
 
-    names = (place.name for place in places.list_places(cluster_registry.list_clusters()))
+    names = (place.name for place in topology.list_places(cluster_registry.list_clusters()))
     return [name for name in names if name.startswith(incomplete)]
 
 
@@ -354,11 +354,11 @@ def heal(a: First, b: Second = None) -> None:
 def _report_other_cuts(a: str, b: str) -> None:
     from meshkit.base.events import Note
     from meshkit.cli import console
-    from meshkit.lab import lab, places
+    from meshkit.lab import lab, topology
 
     with console.narrator() as observe:
         for pair in lab.list_other_cuts(a, b):
-            ends = " ".join(name for name in pair if name != places.EVERYTHING)
+            ends = " ".join(name for name in pair if name != topology.EVERYTHING)
             observe(
                 Note(f"another cut still drops packets between these ends. To undo it, run: meshkit lab heal {ends}")
             )
@@ -377,10 +377,10 @@ def stop(names: Nodes) -> None:
       meshkit lab stop aks-b    # a zone
     """
     from meshkit.cli import console
-    from meshkit.lab import power
+    from meshkit.lab import lab
 
     with console.narrator() as observe:
-        power.stop(names, observe)
+        lab.stop_nodes(names, observe)
 
 
 @app.command()
@@ -393,10 +393,10 @@ def start(names: Nodes) -> None:
       meshkit lab start aks      # all stopped nodes of a cluster
     """
     from meshkit.cli import console
-    from meshkit.lab import power
+    from meshkit.lab import lab
 
     with console.narrator() as observe:
-        power.start(names, observe)
+        lab.start_nodes(names, observe)
 
 
 @app.command()
@@ -475,7 +475,7 @@ def _api_path_table(clusters: Sequence[ClusterStatus]) -> Table:
     rows = []
     for cluster in clusters:
         path = cluster.traffic.api_path
-        if path != settings.DIRECT:
+        if path != traffic_settings.DIRECT:
             lost = f"1 of {path.drop_every}" if path.drop_every else "-"
             cut_every = format_duration(path.cut_every_s) if path.cut_every_s else "-"
             rows.append((cluster.name, _ms(path.delay_s), lost, cut_every))
@@ -514,7 +514,7 @@ def create_document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str
                 "processes": c.processes,
                 "logs": str(c.logs),
                 "firewall": c.traffic.firewall,
-                "open_ports": settings.format_ports(c.traffic.openings),
+                "open_ports": traffic_settings.format_ports(c.traffic.openings),
                 "open_api_server": c.traffic.openings.api_server,
                 "load_balancer_delay_s": c.traffic.load_balancer_delay_s,
                 "routed_pods": c.traffic.routed_pods,
@@ -548,9 +548,9 @@ def _describe(way: Link) -> tuple[str, ...]:
     return state, _ms(way.delay_s), _ms(way.jitter_s), f"{way.loss * 100:g}%", str(way.mtu), rate
 
 
-def _settings(traffic: settings.Settings) -> tuple[str, str, str]:
+def _settings(traffic: traffic_settings.Settings) -> tuple[str, str, str]:
     """Return the cells for the firewall, the delay of the load balancers and the pods' routes."""
-    opened = settings.format_ports(traffic.openings) + (["API server"] if traffic.openings.api_server else [])
+    opened = traffic_settings.format_ports(traffic.openings) + (["API server"] if traffic.openings.api_server else [])
     firewall = f"on (open: {', '.join(opened)})" if opened else "on"
     pods = "routed" if traffic.routed_pods else "private"
     return firewall if traffic.firewall else "off", format_duration(traffic.load_balancer_delay_s), pods

@@ -1,29 +1,88 @@
-"""Find and repair the objects of a release that differ from its current revision.
+"""Find and undo changes by hand to the objects of a release. This needs neither the chart nor helm.
 
-A dry run of the repair decides what counts, so that defaults, units and the changes of webhooks are no drift.
+Each live object is compared with its manifest in Helm's current revision. The object's managedFields tell which fields
+people have edited, and which fields controllers own. A dry run of the repair decides what counts, so that defaults,
+units and the changes of webhooks are no drift. A repair keeps settings that protect data, and discards values in
+Secrets only on request.
+
+``inspect`` adds the drift to a release's status. ``heal`` repairs one cluster after the other, except where a rollout
+is unfinished or another program has run Helm.
 """
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial, reduce
 from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.events import Finished, Note
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.changes import Deletion
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.deploy import differences, field_owners, losses, rendered_objects
-from meshkit.deploy.outcomes import SECRET_DRIFT
-from meshkit.deploy.site import Site
+from meshkit.clusters.session import Session
+from meshkit.deploy import object_differences, readiness, release_losses, rendered_objects, routed_services
+from meshkit.deploy.helm_revisions import Site
+from meshkit.deploy.release_outcomes import DRIFTED, NOT_READY, RUNNING, SECRET_DRIFT, ReleaseStatus
+from meshkit.deploy.release_records import Entry
+from meshkit.deploy.release_run import Run
+from meshkit.deploy.rollout import roll_out
+
+EDITORS = ("kubectl", "oc", "k9s", "dashboard", "Mozilla", "node-fetch", "curl")
+"""The field managers of tools for people. Headlamp sends the browser's name, and Lens that of its HTTP library."""
+
+INSTALLERS = ("helm", "meshkit", "before-first-apply")
+
+
+def _get_edited(live: Manifest) -> Manifest | None:
+    """Return the fields that people have set, or None."""
+    return _get_fields(live, lambda manager: _is_among(manager, EDITORS)) or None
+
+
+def _accept_controllers(wanted: Manifest, live: Manifest) -> Manifest:
+    """Return the wanted object with the live values of the fields that controllers have taken over."""
+    fields = _get_fields(live, lambda manager: not _is_among(manager, (*EDITORS, *INSTALLERS)))
+    return dict(_accept(wanted, live, fields))
+
+
+def _find_item(fields: Manifest, item: Manifest) -> Manifest | None:
+    """Return the fields of an item, from those of its list."""
+    keyed = ((json.loads(name[2:]), below) for name, below in fields.items() if name.startswith("k:"))
+    return next((below for key, below in keyed if key.items() <= item.items()), None)
+
+
+def _accept(wanted: Any, live: Any, fields: Manifest | None) -> Any:
+    if fields is None or live is None:
+        return wanted
+    if isinstance(wanted, dict) and isinstance(live, dict):
+        return {name: _accept(value, live.get(name), fields.get(f"f:{name}")) for name, value in wanted.items()}
+    if not fields:
+        return live
+    if not (wanted and (key := object_differences.find_key(wanted, live))):
+        return wanted
+    items = {each[key]: each for each in live}
+    return [_accept(each, items.get(each[key]), _find_item(fields, items.get(each[key], {}))) for each in wanted]
+
+
+def _get_fields(live: Manifest, is_chosen: Callable[[str], bool]) -> Manifest:
+    entries = live["metadata"].get("managedFields") or ()
+    chosen = (each.get("fieldsV1") or {} for each in entries if is_chosen(each.get("manager", "")))
+    return reduce(merge_values, chosen, {})
+
+
+def _is_among(manager: str, names: Collection[str]) -> bool:
+    return any(f"{manager}-".startswith(f"{name}-") for name in names)
+
 
 KEPT = re.compile(r"kubectl\.kubernetes\.io/.*|kubernetes\.io/change-cause|status|finalizers")
 TEMPORARY = ("Job", "Pod")
 PROTECTIONS = (
-    ("metadata", "annotations", losses.POLICY, "keep"),
+    ("metadata", "annotations", release_losses.POLICY, "keep"),
     ("spec", "persistentVolumeReclaimPolicy", "Retain"),
     ("spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted", "Retain"),
     ("spec", "persistentVolumeClaimRetentionPolicy", "whenScaled", "Retain"),
@@ -68,7 +127,7 @@ class Drift:
             kube.patch(self.ref, self.repair)
 
 
-def find(kube: Kube, site: Site, *, secrets: bool = False) -> list[Drift]:
+def find_drift(kube: Kube, site: Site, *, secrets: bool = False) -> list[Drift]:
     """Return the drift of a release. Only with ``secrets``, the repairs discard values in Secrets."""
     objects = [each for each in site.current.objects if each["kind"] not in TEMPORARY]
     return list(filter(None, call_each(partial(_compare, kube, site, secrets=secrets), objects, limit=4)))
@@ -79,14 +138,14 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
     wanted.pop("status", None)
     is_secret = (wanted["apiVersion"], wanted["kind"]) == ("v1", "Secret")
     if is_secret and wanted.pop("stringData", None):
-        wanted["data"] = losses.read_data(manifest)
+        wanted["data"] = release_losses.read_data(manifest)
     ref = kube.locate(wanted, site.cluster.namespace)
     title = rendered_objects.get_title(wanted)
     wanted["metadata"]["namespace"] = ref.namespace if ref else ""
     if not ref or not (live := kube.get(ref)):
         return Drift(ref or Ref("", ""), [f"{title}: deleted"], wanted, is_missing=True)
-    wanted = field_owners.accept_controllers(wanted, live)
-    healed = restore(wanted, live, field_owners.get_edited(live))
+    wanted = _accept_controllers(wanted, live)
+    healed = restore(wanted, live, _get_edited(live))
     if get_value(wanted, "spec.replicas") is None and (replicas := get_value(live, "spec.replicas")) is not None:
         healed = merge_values(
             healed, {"spec": {"replicas": replicas}}
@@ -95,7 +154,9 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
     keys = _find_discarded_keys(healed, live) if is_secret else []
     spared = []
     if keys and not secrets:
-        spared = [f"{title}: data.{key} changed {SECRET_DRIFT}" for key in keys if losses.read_data(wanted).get(key)]
+        spared = [
+            f"{title}: data.{key} changed {SECRET_DRIFT}" for key in keys if release_losses.read_data(wanted).get(key)
+        ]
         healed = merge_values(healed, {"data": {key: live["data"][key] for key in keys}})
         keys = []
     patch = _create_patch(live, healed)
@@ -119,7 +180,7 @@ def _describe_repair(kube: Kube, ref: Ref, live: Manifest, healed: Manifest) -> 
         raise
     except MeshkitError:
         pass  # the user may only read, or the field can't be changed back
-    return differences.compare(_get_content(healed), _get_content(live))
+    return object_differences.compare(_get_content(healed), _get_content(live))
 
 
 def _keep_protections(healed: Manifest, live: Manifest) -> Manifest:
@@ -127,7 +188,7 @@ def _keep_protections(healed: Manifest, live: Manifest) -> Manifest:
     for *path, value in PROTECTIONS:
         if _get_nested(live, path) == value:
             healed = merge_values(healed, _nest(path, value))
-    if losses.deletes_claims_when_scaled(healed):
+    if release_losses.deletes_claims_when_scaled(healed):
         replicas = max(get_value(each, "spec.replicas") or 0 for each in (healed, live))
         healed = merge_values(healed, {"spec": {"replicas": replicas, "ordinals": get_value(live, "spec.ordinals")}})
     return healed
@@ -148,8 +209,8 @@ def _nest(path: Sequence[str], value: Any) -> Any:
 
 
 def _find_discarded_keys(healed: Manifest, live: Manifest) -> list[str]:
-    kept = losses.read_data(healed)
-    return [key for key, value in losses.read_data(live).items() if value and kept.get(key) != value]
+    kept = release_losses.read_data(healed)
+    return [key for key, value in release_losses.read_data(live).items() if value and kept.get(key) != value]
 
 
 def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
@@ -157,7 +218,7 @@ def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
     if wanted in (None, "", [], {}):  # servers and controllers fill empty fields
         if edited is None:
             return live
-        if not edited or not (isinstance(live, dict) or differences.find_key(live)):
+        if not edited or not (isinstance(live, dict) or object_differences.find_key(live)):
             return wanted
     fields = edited or {}
     if isinstance(live, dict) and isinstance(wanted, dict | None) and edited != {}:
@@ -167,7 +228,7 @@ def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
             for name in live | given
         }
         return {name: value for name, value in found.items() if value is not None} or (wanted and given)
-    if live and edited != {} and (key := differences.find_key(wanted, live)):
+    if live and edited != {} and (key := object_differences.find_key(wanted, live)):
         return _restore_items(wanted or [], live, fields, key)
     return wanted
 
@@ -176,7 +237,7 @@ def _restore_items(wanted: list[Any], live: list[Any], edited: Manifest, key: st
     by_key = {each[key]: each for each in wanted}
     items = []
     for item in live:
-        own = field_owners.find_item(edited, item)
+        own = _find_item(edited, item)
         if item[key] in by_key:
             items.append(restore(by_key.pop(item[key]), item, own))
         elif own is None:
@@ -194,3 +255,89 @@ def _create_patch(old: Any, new: Any) -> Any:
 
 def _get_content(found: Manifest) -> Manifest:
     return found | {"status": None, "metadata": {key: found["metadata"].get(key) for key in ("labels", "annotations")}}
+
+
+def inspect(kube: Kube, cluster: PlainCluster, status: ReleaseStatus) -> ReleaseStatus:
+    """Add what Helm and the objects of a release report."""
+    site = Site.read(kube, replace(cluster, namespace=status.namespace), status.name)
+    found = replace(status, version=site.current.version, revision=site.current.number)
+    if status.state == RUNNING or site.is_unverified or not site.record.last.installed:
+        return found
+    if foreign := _find_foreign_change(site):
+        return replace(found, state=DRIFTED, detail=foreign)
+    if drift := tuple(line for each in find_drift(kube, site) for line in (*each.lines, *each.spared)):
+        return replace(found, drift=drift, state=DRIFTED if status.healthy else status.state)
+    reason = status.healthy and readiness.find_unready(kube, status.namespace, site.current.objects)
+    return replace(found, state=NOT_READY, detail=reason) if reason else found
+
+
+def _find_foreign_change(site: Site) -> str:
+    """Return what another program has done with Helm since the last rollout, or an empty string."""
+    current = site.current
+    if not current.chart:
+        return "another program has uninstalled the release"
+    if current.is_pending or (current.mark is None and current.number != site.record.last.before):
+        return f"another program has created revision {current.number} (status {current.status})"
+    return ""
+
+
+def find_repairs(session: Session[PlainCluster], sites: Mapping[str, Site], *, secrets: bool) -> dict[str, list[Drift]]:
+    """Return the drift by cluster. Leave out clusters in which a rollout or another program has the last word."""
+
+    def find(cluster: PlainCluster) -> list[Drift]:
+        site = sites[cluster.name]
+        kube = session.kube[cluster.name]
+        reason = (
+            "its rollout is not finished"
+            if site.is_unverified or not site.record.last.installed
+            else _find_foreign_change(site)
+        )
+        if routed_services.find_routes(site.current.objects) and not routed_services.has_proxies(
+            kube, cluster.namespace
+        ):
+            reason = "its Services would select proxies that don't exist"
+        if reason:
+            session.observe(
+                Note(f"release {site.record.name} needs a rollout instead of a repair, because {reason}", cluster.name)
+            )
+            return []
+        found = find_drift(kube, site, secrets=secrets)
+        for line in (line for each in found for line in each.spared):
+            session.observe(Note(f"release {site.record.name}: {line}", cluster.name))
+        return [each for each in found if each.lines]
+
+    return {name: found for name, found in session.each(find).items() if found}
+
+
+def list_deletions(repairs: Mapping[str, list[Drift]]) -> tuple[Deletion, ...]:
+    """Return the data that the repairs would delete in all clusters."""
+    drifts = [drift for found in repairs.values() for drift in found]
+    return tuple(deletion for drift in drifts for deletion in drift.deletions)
+
+
+def heal(run: Run, *, secrets: bool) -> None:
+    """Repair one cluster after the other, and wait for its pods. A failure doesn't stop the other clusters."""
+    session = run.session
+    sites = session.each(lambda each: run.read(each.name))
+    repairs = find_repairs(session, sites, secrets=secrets)  # the confirmation may have taken long
+    session.approvals.require(list_deletions(repairs))
+    entries = {
+        name: Entry("heal", sites[name].current.version, revision=sites[name].current.number, result="running")
+        for name in repairs
+    }
+    session.raise_errors(run.start(entries), len(entries))
+
+    def repair(cluster: PlainCluster) -> None:
+        began = session.clock.monotonic()
+        try:
+            call_each(lambda each: each.heal(session.kube[cluster.name]), repairs[cluster.name], limit=1)
+            current = sites[cluster.name].current
+            if readiness.is_watched(current.mark):
+                readiness.wait_until_ready(session, cluster, current.objects)
+        except MeshkitError:
+            run.record_failure(cluster.name)
+            raise
+        run.update(cluster.name, result="done")
+        session.observe(Finished("heal", session.clock.monotonic() - began, cluster.name, text=f"repaired {run.name}"))
+
+    roll_out(session, repair, map(session.get_cluster, repairs), keep_going=True)

@@ -1,4 +1,10 @@
-"""Wait for the workloads of a release, and notice pods that can't start."""
+"""Decide whether a revision works: wait for its workloads, and send the requests of its checks to its pods.
+
+meshkit waits instead of Helm, so that it can name the workload that isn't ready, and notice pods that can't start. It
+respects paused Deployments, partitions and the update strategy OnDelete, and reports the pods that stay old.
+
+The checks from app.yaml use port forwards, so a drained cluster can answer them.
+"""
 
 from __future__ import annotations
 
@@ -8,15 +14,19 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
-from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError
+from meshkit.base.errors import ConflictError, DeadlineError, ForbiddenError, MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, is_ready
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.pod_problems import PodRules, PodWatcher, get_unready_reason
 from meshkit.clusters.session import Session
-from meshkit.deploy.outcomes import TASK
+from meshkit.deploy import release_outcomes, rendered_objects, routed_services
+from meshkit.deploy.app_yaml import Check
+from meshkit.deploy.release_outcomes import TASK
 from meshkit.deploy.rendered_objects import get_title
 
 SETTLE_S = 5.0
@@ -212,3 +222,78 @@ def _delete_stuck_pods(kube: Kube, namespace: str, name: str) -> None:
         if is_own and not (is_ready(pod) or metadata.get("deletionTimestamp") or (is_proven and is_running)):
             with suppress(ForbiddenError, ConflictError):
                 kube.delete(Ref("Pod", metadata["name"], namespace), version=metadata["resourceVersion"])
+
+
+CHECK_TIMEOUT_S = 10.0
+
+
+class CheckedPort(NamedTuple):
+    """The port of a Service that a check names, with the selector and the port of its pods."""
+
+    service: str
+    port: int
+    selector: str
+    target_port: int | str
+
+
+def find_checked_port(check: Check, objects: Sequence[Manifest], cluster: str) -> CheckedPort:
+    """Return the port to check. Raise UsageError if the chart has no such Service."""
+    services = {
+        name: each for name, each in rendered_objects.get_services(objects).items() if get_value(each, "spec.selector")
+    }
+    for name in routed_services.find_routes(objects):
+        services[name] = services.pop(name + routed_services.SUFFIX)
+    name = check.service or (next(iter(services)) if len(services) == 1 else "")
+    if name not in services:
+        hint = f"set service to one of: {', '.join(services)}" if services else "remove the check"
+        raise UsageError(
+            f"checks: the chart has no {f'Service {name}' if name else 'single Service'}", hint, scope=cluster
+        )
+    spec = services[name]["spec"]
+    for port in spec.get("ports") or ():
+        if check.port in (0, port["port"]):
+            selector = ",".join(f"{key}={value}" for key, value in spec["selector"].items())
+            return CheckedPort(name, port["port"], selector, target_port=port.get("targetPort") or port["port"])
+    raise UsageError(
+        f"checks: Service {name} has no port {check.port}", "use a port of the Service, not of its pods", scope=cluster
+    )
+
+
+def run_check(session: Session[PlainCluster], cluster: PlainCluster, check: Check, objects: Sequence[Manifest]) -> None:
+    """Wait a few seconds until each ready pod passes a check, or raise MeshkitError."""
+    kube = session.kube[cluster.name]
+    _, _, selector, port = find_checked_port(check, objects, cluster.name)
+
+    def ask(pod: Manifest) -> str:
+        named = {
+            each.get("name"): each["containerPort"]
+            for one in pod["spec"]["containers"]
+            for each in one.get("ports") or ()
+        }
+        name = pod["metadata"]["name"]
+        number = named.get(port, port)
+        if not isinstance(number, int):
+            return f"pod {name} has no port {port}"
+        status, body = kube.pod_get(name, cluster.namespace, number, check.path)
+        if status != check.status:
+            return f"pod {name} returns HTTP {status} instead of {check.status}"
+        return "" if check.contains in body else f"the response of pod {name} lacks the text {check.contains!r}"
+
+    def pending() -> str:
+        pods = [
+            each
+            for each in kube.list("Pod", cluster.namespace, selector=selector)
+            if is_ready(each) and not each["metadata"].get("deletionTimestamp")
+        ]
+        if not pods:
+            return "no pod is ready"
+        problems = call_each(ask, pods, limit=4)
+        return next((problem for problem in problems if problem), "")
+
+    try:
+        session.wait(release_outcomes.TASK, cluster.name, pending, timeout_s=min(CHECK_TIMEOUT_S, session.timeout_s))
+    except DeadlineError as error:
+        hint = "correct the release, or its checks in app.yaml"
+        raise MeshkitError(
+            f"the check of {check.path} failed: {error.text.partition(': ')[2]}", hint, scope=cluster.name
+        ) from None

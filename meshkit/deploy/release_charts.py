@@ -1,4 +1,8 @@
-"""Pack or download a release's chart once, so that all clusters get the same files."""
+"""Pack or download a release's chart once, so that all clusters get the same files.
+
+The ``ChartArchive`` has a digest of the files, which decides whether a cluster is up to date. It also has what a
+preview must know without rendering: the CRDs in crds/, and whether templates may read from the cluster.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +14,18 @@ import shlex
 import shutil
 import tarfile
 import tempfile
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
-from meshkit.clusters.backends.client_protocols import Deployer
-from meshkit.deploy import chart_contents
-from meshkit.deploy.chart_contents import ChartContents
+from meshkit.base.kubernetes import get_value
+from meshkit.clusters.backends.client_protocols import Deployer, Manifest
+from meshkit.deploy import release_values, rendered_objects
+from meshkit.deploy.app_yaml import Release
 from meshkit.deploy.chart_files import UnusableError, read_description
-from meshkit.deploy.release import Release
 
 HINT = "pass a chart's directory or .tgz file, REPOSITORY/CHART, an oci:// URL, or a name with --repo URL"
 
@@ -57,7 +63,7 @@ def fetch(deployer: Deployer, release: Release, folder: Path, scratch: Path) -> 
         version=str(described.get("version")),
         app_version=str(described.get("appVersion") or ""),
         digest=_compute_digest(files),
-        contents=chart_contents.read(files),
+        contents=read_contents(files),
     )
 
 
@@ -113,3 +119,49 @@ def _read_files(path: Path) -> dict[str, bytes]:
 def _compute_digest(files: Mapping[str, bytes]) -> str:
     digests = {name: hashlib.sha256(content).hexdigest() for name, content in files.items()}
     return hashlib.sha256(json.dumps(digests, sort_keys=True).encode()).hexdigest()
+
+
+CRD = "CustomResourceDefinition"
+APIS = "APIVersions"
+LOOKUP = "lookup"
+REVISION = "Revision"
+_INPUT = re.compile(rf"\b(?:{APIS}|{LOOKUP}|{REVISION})\b")
+_CHART = r"(?:\./)?[^/]+/(?:charts/[^/]+/)*"
+
+
+@dataclass(frozen=True)
+class ChartContents:
+    """The objects in crds/ of a chart and its subcharts. ``inputs`` has APIS, LOOKUP and REVISION, if they occur."""
+
+    crds: Sequence[Manifest] = field(default=(), repr=False)
+    inputs: frozenset[str] = frozenset()
+
+    def can_read(self, values: Mapping[str, Any], *inputs: str) -> bool:
+        """Return whether the rendering may depend on one of these inputs. Values can contain templates too."""
+        texts = (text for _, text in release_values.list_texts(values) if "{{" in text)
+        return not self.inputs.union(*map(_INPUT.findall, texts)).isdisjoint(inputs)
+
+
+def read_contents(files: Mapping[str, bytes]) -> ChartContents:
+    """Return the contents of the files in a chart's archive."""
+    crds: list[Manifest] = []
+    inputs: set[str] = set()
+    for name, content in files.items():
+        if re.fullmatch(_CHART + r"crds/.*\.(yaml|yml|json)", name, re.IGNORECASE):
+            with suppress(UsageError):  # Helm reads these files only for an install
+                crds += rendered_objects.parse(content)
+        elif re.fullmatch(_CHART + r"charts/[^/]+\.tgz", name):
+            inputs |= {APIS, LOOKUP, REVISION}
+        elif b"{{" in content and not name.endswith(".md"):
+            inputs.update(_INPUT.findall(content.decode(errors="replace")))
+    return ChartContents(crds, frozenset(inputs))
+
+
+def list_kinds(manifest: Manifest) -> list[tuple[str, str]]:
+    """Return the API versions with the kind that a CRD adds, or nothing for another object."""
+    versions = get_value(manifest, "spec.versions") if manifest["kind"] == CRD else None
+    group = get_value(manifest, "spec.group")
+    kind = str(get_value(manifest, "spec.names.kind"))
+    if not isinstance(versions, list):
+        return []
+    return [(f"{group}/{each.get('name')}", kind) for each in versions if get_value(each, "served")]

@@ -10,18 +10,17 @@ from meshkit.base.events import Finished, Note, Started
 from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.deploy import helm_changes, losses, readiness, records, routed_services
-from meshkit.deploy.records import Action, Entry, get_last_deploy
+from meshkit.deploy import readiness, release_losses, release_records, release_run, routed_services
+from meshkit.deploy.helm_revisions import Revision, Site
+from meshkit.deploy.release_records import Action, Entry, get_last_deploy
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.rendered_objects import get_title
-from meshkit.deploy.revisions import Revision
-from meshkit.deploy.run import Run
-from meshkit.deploy.site import Site
 from meshkit.deploy.traffic_control import TrafficControl
 
 
 def find_goals(sites: Mapping[str, Site]) -> dict[str, Revision]:
     """Return the earlier revision of each cluster that the last rollout has changed, and no rollback has restored."""
-    newest = records.find_newest(each.record for each in sites.values())
+    newest = release_records.find_newest(each.record for each in sites.values())
     goals = {}
     for name, site in sites.items():
         last = site.record.last
@@ -94,15 +93,17 @@ def _prepare_automatic(run: Run, site: Site, goal: Revision) -> None:
     approvals = run.session.approvals
     if site.is_overwritten:
         raise MeshkitError("another program has changed the release since", scope=name)
-    found = losses.plan_rollback(kube, site, goal).find_losses()
+    found = release_losses.plan_rollback(kube, site, goal).find_losses()
     older = [each for each in found if each.deletion not in approvals]
     if lost := [deletion.title for deletion, cause in older if not (cause and goal.number)]:
         text = f"meshkit did not start it, because it would delete {', '.join(lost)}. Copy that data if you need it"
         raise MeshkitError(text, scope=name)
     for cause in filter(None, (each.cause for each in older)):
         if ref := kube.locate(cause, site.cluster.namespace):
-            kube.patch(ref, {"metadata": {"annotations": {losses.POLICY: "keep"}}})
-            run.session.observe(Note(f"the rollback keeps {get_title(cause)}, and marks it with {losses.POLICY}", name))
+            kube.patch(ref, {"metadata": {"annotations": {release_losses.POLICY: "keep"}}})
+            run.session.observe(
+                Note(f"the rollback keeps {get_title(cause)}, and marks it with {release_losses.POLICY}", name)
+            )
 
 
 @dataclass(frozen=True)
@@ -168,9 +169,9 @@ class Rollback:
         if self.action == "rollback":
             require_own(site)
         if goal.number:
-            helm_changes.roll_back(run, self.deployer, site, goal)
+            release_run.roll_back(run, self.deployer, site, goal)
         else:
-            helm_changes.uninstall(run, self.deployer, site)
+            release_run.uninstall(run, self.deployer, site)
         run.update(cluster.name, installed=goal.version)
         readiness.wait_until_ready(session, cluster, goal.objects if readiness.is_watched(goal.mark) else ())
         text = f"restored revision {goal.number} of {run.name}" if goal.number else f"uninstalled {run.name}"

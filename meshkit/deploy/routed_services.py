@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from meshkit.base.kubernetes import get_labels, get_name, get_value
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
-from meshkit.deploy import records, rendered_objects
+from meshkit.deploy import release_records, rendered_objects
 
 Routes = Mapping[str, Mapping[str, int]]
 """The proxies' port by the name of a Service and the number of its port."""
@@ -86,4 +86,7 @@ def _is_pods_service(kube: Kube, namespace: str, pods: Manifest, service: Manife
     if PODS_LABEL in get_labels(pods):
         return get_labels(pods)[PODS_LABEL] == get_name(service)
     release = (pods["metadata"].get("annotations") or {}).get("meta.helm.sh/release-name", "")  # 0.1.0 set no label
-    return rendered_objects.belongs_to(service, release, namespace) and records.read(kube, namespace, release).is_member
+    return (
+        rendered_objects.belongs_to(service, release, namespace)
+        and release_records.read(kube, namespace, release).is_member
+    )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshkit.base.errors import MeshkitError
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.routed_services import Routes
-from meshkit.deploy.run import Run
 
 
 class GateError(MeshkitError):

@@ -1,7 +1,13 @@
-"""Carry out a plan. For each wave: drain it, upgrade it, check it, and return its traffic."""
+"""Describe the rollout of a release, and carry it out.
+
+For each wave, ``Waves`` drains the clusters, upgrades them, waits for their pods and checks, and returns their traffic.
+After a failure, it stops, continues or rolls back, as the release's strategy says. The error's notes say what has
+become of each cluster. ``describe_rollout`` shows the same plan before it starts, with the data that it would delete.
+"""
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,11 +20,22 @@ from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.pod_problems import PodError
-from meshkit.deploy import helm_changes, history, losses, preview, readiness, release_checks, release_values, rollbacks
-from meshkit.deploy.records import Entry
+from meshkit.deploy import (
+    helm_revisions,
+    object_differences,
+    readiness,
+    release_losses,
+    release_preview,
+    release_run,
+    release_values,
+    rollbacks,
+    routed_services,
+)
+from meshkit.deploy.release_outcomes import ClusterChange, Rollout
+from meshkit.deploy.release_plans import Plan, Target
+from meshkit.deploy.release_records import Entry
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.rollout import roll_out
-from meshkit.deploy.run import Run
-from meshkit.deploy.target import Plan, Target
 from meshkit.deploy.traffic_control import GateError, TrafficControl
 
 
@@ -41,24 +58,24 @@ class Waves:
         return bool(self.plan.waves or self.plan.continued or is_new or self.traffic.describe_changes())
 
     @cached_property
-    def transitions(self) -> dict[str, losses.Transition]:
+    def transitions(self) -> dict[str, release_losses.Transition]:
         """The runs of Helm by cluster."""
         session = self.plan.session
         outdated = [name for wave in self.plan.waves for name in wave if self.plan.targets[name].is_outdated]
         return session.each(
-            lambda each: losses.plan_upgrade(session.kube[each.name], self.plan.targets[each.name]),
+            lambda each: release_losses.plan_upgrade(session.kube[each.name], self.plan.targets[each.name]),
             map(session.get_cluster, outdated),
         )
 
     @cached_property
     def deletions(self) -> list[Deletion]:
         """The data that the rollout deletes."""
-        return self._collect(losses.Transition.find_deletions)
+        return self._collect(release_losses.Transition.find_deletions)
 
     @cached_property
     def rollback_deletions(self) -> list[Deletion]:
         """The data that the rollout creates, and that an automatic rollback deletes again."""
-        return self._collect(losses.Transition.find_new_data) if self._may_go_back else []
+        return self._collect(release_losses.Transition.find_new_data) if self._may_go_back else []
 
     @property
     def _may_go_back(self) -> bool:
@@ -138,7 +155,7 @@ class Waves:
         found = session.each(is_ready, map(session.get_cluster, self.transitions))
         return {name for name in found if found[name]}
 
-    def _collect(self, find: Callable[[losses.Transition], list[Deletion]]) -> list[Deletion]:
+    def _collect(self, find: Callable[[release_losses.Transition], list[Deletion]]) -> list[Deletion]:
         session = self.plan.session
         found = session.each(lambda each: find(self.transitions[each.name]), map(session.get_cluster, self.transitions))
         return [deletion for each in found.values() for deletion in each]
@@ -180,16 +197,16 @@ class Waves:
             run.session.approvals.add(each for each in new if each in self.rollback_deletions)
             run.session.approvals.add(self.transitions[name].find_new_values())
         has_failed = site.is_left_unverified and site.deployed != site.record.last.before
-        history.prepare_upgrade(site, is_unready=has_failed and name not in self._recovered)
+        helm_revisions.prepare_upgrade(site, is_unready=has_failed and name not in self._recovered)
         with release_values.hide_in_errors(dict(target.wanted.values)):
-            helm_changes.upgrade(run, self.deployer, target, self.traffic.get_routes(), self.plan.version)
+            release_run.upgrade(run, self.deployer, target, self.traffic.get_routes(), self.plan.version)
 
     def _check(self, run: Run, target: Target) -> None:
         release = self.plan.release
         site = target.site
         # The preview can differ from the revision, because charts can use random names and look up objects.
         objects = site.revisions.read(target.wanted.revision).objects if target.is_outdated else target.objects
-        preview.remember_secrets(site, objects)
+        release_preview.remember_secrets(site, objects)
         try:
             readiness.wait_until_ready(run.session, site.cluster, objects if release.wait == "pods" else ())
         except (DeadlineError, PodError) as error:
@@ -199,7 +216,7 @@ class Waves:
         if release.checks or release.helm_tests:
             run.report([site.cluster.name], "checking")
         for check in release.checks:
-            release_checks.run_check(run.session, site.cluster, check, objects)
+            readiness.run_check(run.session, site.cluster, check, objects)
         if release.helm_tests:
             try:
                 run.call_helm(site.cluster, partial(self.deployer.test, site.release))
@@ -237,3 +254,60 @@ class Waves:
             for each in failures:
                 error.add_note(f"the rollback failed too: {each.message}")
             error.add_note(f"to finish the rollback, run: {command}")
+
+
+def describe_rollout(rollout: Waves) -> Rollout:
+    """Return what a rollout would change."""
+    plan = rollout.plan
+    routes = rollout.traffic.get_routes()
+    waves = {name: number for number, wave in enumerate(plan.waves, 1) for name in wave}
+    changed = map(plan.session.get_cluster, rollout.transitions)
+    kept = plan.session.each(lambda each: rollout.transitions[each.name].find_kept(), changed)
+
+    def describe(name: str, reason: str) -> ClusterChange:
+        if not (target := plan.targets.get(name)):
+            return ClusterChange(name, "skipped" if name in plan.extent.skipped else "not chosen", reason)
+        current = target.site.current
+        if name not in waves or not target.is_outdated:
+            if name in waves:
+                action = "verify"
+            elif target.is_outdated:
+                action = "standby"
+            else:
+                action = "none"
+            return ClusterChange(
+                cluster=name, action=action, reason=reason, wave=waves.get(name, 0), installed=current.version
+            )
+        transition = rollout.transitions[name]
+        new = routed_services.route(transition.new, routes) if target.is_previewed else transition.new
+        lines = object_differences.compare_objects(transition.old, new, plan.release.namespace, kept[name])
+        return ClusterChange(
+            cluster=name,
+            action="upgrade" if current.chart else "install",
+            reason=reason,
+            wave=waves[name],
+            installed=current.version,
+            differences=tuple(lines),
+        )
+
+    traffic = list(rollout.traffic.describe_changes())
+    steps = ", ".join(f"{each}%" for each in plan.release.rollout.steps)
+    if plan.extent.standby:
+        traffic.append(f"switch all requests to {', '.join(waves)}, and drain {', '.join(plan.extent.standby)}")
+    elif plan.extent.gated and waves:
+        traffic.append(
+            f"drain each wave, then return its requests {f'through gates at {steps}' if steps else 'without gates'}"
+        )
+    clusters = sorted((describe(*each) for each in plan.reasons.items()), key=lambda each: each.wave or math.inf)
+    previews = dict.fromkeys(text for each in plan.targets.values() for text in each.warnings)
+    warnings = (*previews, *rollout.traffic.list_warnings())
+    return Rollout(
+        plan.release.name,
+        plan.release.namespace,
+        plan.version,
+        clusters=tuple(clusters),
+        traffic=tuple(traffic),
+        warnings=warnings,
+        deletions=tuple(rollout.deletions),
+        rollback_deletions=tuple(rollout.rollback_deletions),
+    )

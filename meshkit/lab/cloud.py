@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.kubernetes import load_balancer_address
-from meshkit.lab import addons, api, cluster_registry, configs, mounts, watch
+from meshkit.lab import cluster_registry, component_configs, isolation, lab_addons, lab_api
 from meshkit.lab.topology import Cluster
 
-NODE_PORTS = frozenset({("TCP", api.PORT), ("TCP", 10250)})
+NODE_PORTS = frozenset({("TCP", lab_api.PORT), ("TCP", 10250)})
 """Ports of the API server and the kubelet. LoadBalancer Services with one of these ports get no address."""
 
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
@@ -36,7 +36,7 @@ def main(arguments: Sequence[str]) -> None:
         ("/api/v1/persistentvolumes", delete_released_volumes),
     )
     for path, work in controllers:
-        threading.Thread(target=watch.follow, args=(cluster, path, partial(work, cluster))).start()
+        threading.Thread(target=lab_api.follow, args=(cluster, path, partial(work, cluster))).start()
 
 
 def assign_addresses(cluster: Cluster, services: Sequence[Item]) -> None:
@@ -53,7 +53,7 @@ def assign_addresses(cluster: Cluster, services: Sequence[Item]) -> None:
         used |= ports
         if not load_balancer_address(service):
             status = {"status": {"loadBalancer": {"ingress": [{"ip": cluster.address}]}}}
-            api.request(cluster, "PATCH", f"/api/v1/namespaces/{namespace}/services/{name}/status", status)
+            lab_api.request(cluster, "PATCH", f"/api/v1/namespaces/{namespace}/services/{name}/status", status)
             log.info("Service %s/%s got the address %s", namespace, name, cluster.address)
 
 
@@ -70,7 +70,7 @@ def create_volumes(cluster: Cluster, claims: Sequence[Item]) -> None:
             volume = _volume(name, folder, claim)
             if cluster.has_zones:
                 volume["spec"]["nodeAffinity"] = _create_zone_affinity(cluster, node)
-            api.apply(cluster, volume)
+            lab_api.apply(cluster, volume)
             log.info("created volume %s", name)
 
 
@@ -79,15 +79,18 @@ def delete_released_volumes(cluster: Cluster, volumes: Sequence[Item]) -> None:
     for volume in _active(volumes):
         if volume.get("status", {}).get("phase") == "Released":
             name = volume["metadata"]["name"]
-            mounts.delete(_volumes(cluster) / name)
-            api.request(cluster, "DELETE", f"/api/v1/persistentvolumes/{name}")
+            isolation.delete_folder(_volumes(cluster) / name)
+            lab_api.request(cluster, "DELETE", f"/api/v1/persistentvolumes/{name}")
             log.info("deleted volume %s", name)
 
 
 def _active(items: Sequence[Item]) -> Iterator[Item]:
     """Yield the volumes or claims of the lab's storage class that are not being deleted."""
     for item in items:
-        if item["spec"].get("storageClassName") == addons.STORAGE_CLASS and "deletionTimestamp" not in item["metadata"]:
+        if (
+            item["spec"].get("storageClassName") == lab_addons.STORAGE_CLASS
+            and "deletionTimestamp" not in item["metadata"]
+        ):
             yield item
 
 
@@ -103,7 +106,7 @@ def _volume(name: str, folder: Path, claim: Item) -> Item:
     spec = {
         "capacity": {"storage": claim["spec"]["resources"]["requests"]["storage"]},
         "accessModes": claim["spec"]["accessModes"],
-        "storageClassName": addons.STORAGE_CLASS,
+        "storageClassName": lab_addons.STORAGE_CLASS,
         # The controller manager can only delete host paths in /tmp. delete_released_volumes() deletes these.
         "persistentVolumeReclaimPolicy": "Retain",
         "hostPath": {"path": str(folder)},
@@ -113,8 +116,10 @@ def _volume(name: str, folder: Path, claim: Item) -> Item:
 
 
 def _create_zone_affinity(cluster: Cluster, node: str) -> Item:
-    zone = api.request(cluster, "GET", f"/api/v1/nodes/{node}")["metadata"]["labels"].get(configs.ZONE_LABEL, "")
-    expression = {"key": configs.ZONE_LABEL, "operator": "In", "values": [zone]}
+    zone = lab_api.request(cluster, "GET", f"/api/v1/nodes/{node}")["metadata"]["labels"].get(
+        component_configs.ZONE_LABEL, ""
+    )
+    expression = {"key": component_configs.ZONE_LABEL, "operator": "In", "values": [zone]}
     return {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}}
 
 

@@ -1,20 +1,25 @@
-"""Store the list of the lab's clusters in a file.
+"""Store the list of the lab's clusters in a file, and lock clusters while a command changes them.
 
 A cluster is added before its start and removed after its deletion, so that a later run can clean up after a killed run.
+Commands for different clusters run at the same time. They take turns only for the parts that clusters share, such as
+this list and the emulated WAN.
 """
 
 from __future__ import annotations
 
+import fcntl
 import json
+import zlib
 from collections import Counter
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note, Observer
 from meshkit.base.files import formats
-from meshkit.lab import places
+from meshkit.lab import topology
 from meshkit.lab.topology import MAX_CLUSTERS, MAX_NODES, Cluster, lab_folder
 
 FORMAT_WITHOUT_ZONES = 1
@@ -93,7 +98,7 @@ def _resize(cluster: Cluster, node_count: int) -> Cluster:
 
 def _check_names(clusters: Sequence[Cluster]) -> None:
     """Raise UsageError if a cluster has the name of another cluster's node or zone."""
-    counts = Counter(place.name for place in places.list_places(clusters))
+    counts = Counter(place.name for place in topology.list_places(clusters))
     for name, count in counts.items():
         if count > 1:
             raise UsageError(
@@ -139,3 +144,32 @@ def _format_file() -> Path:
 
 def _file() -> Path:
     return lab_folder() / "clusters.json"
+
+
+LOCK = Path("/run/meshkit-lab.lock")
+"""Lock file that all labs on a machine share, because the labs use the same addresses and interface names."""
+
+
+@contextmanager
+def locked(names: Sequence[str], observe: Observer) -> Iterator[Callable[[], AbstractContextManager[None]]]:
+    """Prevent other commands from changing clusters. Yield a function that locks the parts that all clusters share.
+
+    For each cluster, lock one byte of the lock file. A checksum of the cluster's name selects the byte.
+    """
+    with LOCK.open("w") as file:
+        for byte in sorted({zlib.crc32(name.encode()) for name in names}):
+            try:
+                fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, byte)
+            except OSError:
+                observe(Note("waiting for another lab command that changes the same cluster"))
+                fcntl.lockf(file, fcntl.LOCK_EX, 1, byte)
+
+        @contextmanager
+        def shared_parts() -> Iterator[None]:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            try:
+                yield
+            finally:
+                fcntl.flock(file, fcntl.LOCK_UN)
+
+        yield shared_parts

@@ -1,18 +1,28 @@
-"""Start containerd on a lab node, and import images."""
+"""Start containerd on a lab node, and import images.
+
+The lab's own images are imported only once, into a placeholder node. New nodes get hard links to that data.
+
+The user's archives from buildah and skopeo list the images' names in index.json. Archives from ``docker save`` list
+them in manifest.json, or in both files. Short names get Docker's default registry and tag, as the kubelet needs full
+names.
+"""
 
 from __future__ import annotations
 
 import fcntl
 import hashlib
+import json
 import os
 import shutil
-from collections.abc import Sequence
+import tarfile
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
-from meshkit.base.errors import MeshkitError
-from meshkit.lab import components, configs, images, isolation, mounts
-from meshkit.lab.archive import ImageArchive
-from meshkit.lab.command import kill_all, run, spawn
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.lab import component_configs, isolation, lab_images, lab_processes
+from meshkit.lab.lab_processes import kill_all, run, spawn
 from meshkit.lab.topology import IMAGES_NAME, Cluster, Node
 
 TIMEOUT_S = 30
@@ -38,7 +48,7 @@ def load(node: Node, archive: ImageArchive) -> None:
 
 def start(node: Node, archives: Sequence[Path]) -> int:
     """Start containerd with the lab's images, and return containerd's process ID."""
-    root = configs.containerd_root(node)
+    root = component_configs.containerd_root(node)
     if not root.exists():
         _copy_images(_import_once(archives), root)
     pid = _run(node, node.namespace)
@@ -47,22 +57,22 @@ def start(node: Node, archives: Sequence[Path]) -> int:
 
 
 def _run(node: Node, namespace: str = "") -> int:
-    configs.write_containerd(node)
-    command: list[str | Path] = ["containerd", "-c", configs.containerd_config(node)]
-    isolated = isolation.containerd(command, configs.runtime_folder(node))
-    pid = spawn(node.name, components.get_log(node, "containerd"), isolated, namespace=namespace)
+    component_configs.write_containerd(node)
+    command: list[str | Path] = ["containerd", "-c", component_configs.containerd_config(node)]
+    isolated = isolation.isolate_containerd(command, component_configs.runtime_folder(node))
+    pid = spawn(node.name, lab_processes.get_log(node, "containerd"), isolated, namespace=namespace)
 
     def is_ready() -> bool:
         return "Server:" in _ctr(node, "version", check=False)  # ctr always prints its own version
 
-    components.wait(node, is_ready, "containerd", {"containerd": pid}, TIMEOUT_S)
+    lab_processes.wait_for_programs(node, is_ready, "containerd", {"containerd": pid}, TIMEOUT_S)
     return pid
 
 
 def import_missing(node: Node, archives: Sequence[Path]) -> None:
     """Import those of the lab's images that a running node lacks."""
     present = _image_names(node)
-    for image, archive in zip(images.catalog(), archives, strict=True):
+    for image, archive in zip(lab_images.catalog(), archives, strict=True):
         if not present.issuperset(image.names):
             _ctr(node, "images", "import", archive)
 
@@ -76,8 +86,8 @@ def _import_once(archives: Sequence[Path]) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not data.exists():
             kill_all(IMAGES.name)
-            root = configs.containerd_root(IMAGES)
-            mounts.delete(root)
+            root = component_configs.containerd_root(IMAGES)
+            isolation.delete_folder(root)
             _run(IMAGES)
             import_missing(IMAGES, archives)
             kill_all(IMAGES.name)
@@ -93,7 +103,7 @@ def _copy_images(data: Path, root: Path) -> None:
         (shutil.copy2 if source.endswith(".db") else os.link)(source, target)
 
     partial = root.with_suffix(".partial")
-    mounts.delete(partial)
+    isolation.delete_folder(partial)
     # Don't start "cp". After a killed run, the process could continue to write while "down" deletes the folder.
     shutil.copytree(data, partial, symlinks=True, copy_function=copy)
     partial.rename(root)
@@ -101,8 +111,97 @@ def _copy_images(data: Path, root: Path) -> None:
 
 def _ctr(node: Node, *arguments: str | Path, check: bool = True) -> str:
     """Run ``ctr``, containerd's client, on the images and containers of a node, and return the output."""
-    return run("ctr", "--address", configs.containerd_socket(node), "-n", "k8s.io", *arguments, check=check)
+    return run("ctr", "--address", component_configs.containerd_socket(node), "-n", "k8s.io", *arguments, check=check)
 
 
 def _image_names(node: Node) -> set[str]:
     return set(_ctr(node, "images", "list", "-q").split())
+
+
+INDEX = "index.json"
+MANIFEST = "manifest.json"
+NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
+"""Annotations in index.json that can contain an image's name. Like containerd, use the first existing annotation."""
+
+DOCUMENT_MAX = 4 * 1024 * 1024
+"""Maximum size of index.json and manifest.json in bytes. Each image needs a few hundred bytes."""
+
+ARCHIVE_HINT = "create the archive with: docker save NAME:TAG -o FILE"
+
+
+@dataclass(frozen=True)
+class ImageArchive:
+    """An archive of container images. ``images`` maps the names in the archive to names with registry and tag."""
+
+    path: Path
+    images: Mapping[str, str]
+
+
+def read_archive(path: Path) -> ImageArchive:
+    """Read the image names in an archive. Raise UsageError if the archive contains no image names."""
+    documents = _read_documents(path)
+    names = [*_names_in_index(documents.get(INDEX)), *_names_in_manifest(documents.get(MANIFEST))]
+    # If the archive contains only a tag, such as "1.0", containerd would invent an image name.
+    images = {name: complete_image_name(name) for name in names if any(character in name for character in "/:@")}
+    if not images:
+        if names:
+            raise UsageError(f"{path} contains only the tag {names[0]} instead of a full image name", hint=ARCHIVE_HINT)
+        raise UsageError(f"{path} contains no image names", hint=ARCHIVE_HINT)
+    return ImageArchive(path, images)
+
+
+def complete_image_name(name: str) -> str:
+    """Return an image name with registry and tag. Add Docker's defaults for missing parts."""
+    first, slash, _ = name.partition("/")
+    if not slash:
+        name = f"docker.io/library/{name}"
+    elif "." not in first and ":" not in first and first != "localhost":
+        name = f"docker.io/{name}"
+    return name if ":" in name.rpartition("/")[2] or "@" in name else f"{name}:latest"
+
+
+def _read_documents(path: Path) -> dict[str, Any]:
+    """Return the parsed content of index.json and manifest.json by file name. Skip missing files."""
+    try:
+        with tarfile.open(path) as archive:
+            found = {member.name.removeprefix("./"): member for member in archive if member.isfile()}
+            return {name: _read_json(archive, found[name], path) for name in (INDEX, MANIFEST) if name in found}
+    except FileNotFoundError as error:
+        raise UsageError(f"file {path} does not exist", hint=ARCHIVE_HINT) from error
+    except (tarfile.TarError, EOFError) as error:
+        raise UsageError(f"{path} is not an image archive: {error}", hint=ARCHIVE_HINT) from error
+    except OSError as error:
+        raise UsageError(f"can't read {path}: {error.strerror or error}") from error
+
+
+def _read_json(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> Any:
+    file = archive.extractfile(member)
+    if file is None or member.size > DOCUMENT_MAX:
+        raise UsageError(f"{path} is not an image archive: {member.name} is too large", hint=ARCHIVE_HINT)
+    try:
+        return json.loads(file.read())
+    except ValueError as error:
+        raise UsageError(
+            f"{path} is not an image archive: {member.name} is not valid JSON", hint=ARCHIVE_HINT
+        ) from error
+
+
+def _names_in_index(index: Any) -> Iterator[str]:
+    entries = index.get("manifests") if isinstance(index, dict) else None
+    if not isinstance(entries, list):
+        return
+    for entry in entries:
+        annotations = (entry.get("annotations") or {}) if isinstance(entry, dict) else {}
+        name = next((annotations[key] for key in NAME_ANNOTATIONS if annotations.get(key)), "")
+        if name:
+            yield str(name)
+
+
+def _names_in_manifest(manifest: Any) -> Iterator[str]:
+    """Yield the image names in manifest.json. Like containerd, add missing registries and tags."""
+    if not isinstance(manifest, list):
+        return
+    for entry in manifest:
+        if isinstance(entry, dict):
+            for tag in entry.get("RepoTags") or ():
+                yield complete_image_name(str(tag))

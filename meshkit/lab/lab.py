@@ -1,4 +1,9 @@
-"""Create, delete and list lab clusters, and connect the clusters with an emulated WAN."""
+"""Carry out the lab's commands: create, delete and list clusters, load images, and turn nodes off and on.
+
+Each command checks its input and the machine, locks its clusters, and then works on all of them at the same time. It
+starts only what is missing, so it can run again after an interruption. Whenever a cluster or a node gets a network
+namespace, the emulated WAN is updated. Stopping a node imitates a power loss, so its peers get no resets.
+"""
 
 from __future__ import annotations
 
@@ -12,35 +17,35 @@ from pathlib import Path
 
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Finished, Observer, Progress, Started, ignore
+from meshkit.base.process.threads import Pool
 from meshkit.lab import (
-    archive,
-    cluster,
     cluster_registry,
     containerd,
-    images,
     isolation,
-    kubeconfig,
-    mounts,
-    network,
-    node,
-    pki,
-    places,
-    preflight,
+    lab_api,
+    lab_cluster,
+    lab_images,
+    lab_network,
+    lab_node,
+    lab_pki,
+    lab_preflight,
+    lab_processes,
+    own_contexts,
     toolchain,
-    waiting,
+    topology,
     wan,
 )
-from meshkit.lab.command import processes
-from meshkit.lab.locks import locked
-from meshkit.lab.topology import MAX_NODES, Cluster, check_name, lab_folder
-from meshkit.lab.traffic import settings
+from meshkit.lab.cluster_registry import locked
+from meshkit.lab.lab_processes import list_processes
+from meshkit.lab.topology import MAX_NODES, Cluster, Node, check_name, lab_folder
+from meshkit.lab.traffic import traffic_settings
 
 UP_EXPECTED_S = 20.0
 DOWN_EXPECTED_S = 3.0
 LOAD_EXPECTED_S = 10.0
 KUBECONFIG_PATHS = "kubeconfig-files"
 UNCHANGED = wan.LinkChange()
-SAME_SETTINGS = settings.SettingsChange()
+SAME_SETTINGS = traffic_settings.SettingsChange()
 
 
 @dataclass(frozen=True)
@@ -50,7 +55,7 @@ class NodeStatus:
     name: str
     zone: str
     address: str
-    state: node.State
+    state: lab_node.State
 
 
 @dataclass(frozen=True)
@@ -62,7 +67,7 @@ class ClusterStatus:
     ready: bool
     processes: int
     logs: Path
-    traffic: settings.Settings = field(default_factory=settings.Settings)
+    traffic: traffic_settings.Settings = field(default_factory=traffic_settings.Settings)
     nodes: tuple[NodeStatus, ...] = ()
 
 
@@ -72,7 +77,7 @@ def up(  # noqa: PLR0913 - independent settings with defaults
     observe: Observer = ignore,
     *,
     creator: str = "",
-    traffic: settings.SettingsChange = SAME_SETTINGS,
+    traffic: traffic_settings.SettingsChange = SAME_SETTINGS,
     node_count: int | None = None,
 ) -> tuple[Cluster, ...]:
     """Start lab clusters, connect the clusters with the emulated WAN, and add their contexts to the kubeconfig.
@@ -91,14 +96,14 @@ def up(  # noqa: PLR0913 - independent settings with defaults
             f"invalid number of nodes: {node_count}",
             hint=f"use a number from 1 to {MAX_NODES}: meshkit lab up {' '.join(names)} --nodes 3",
         )
-    preflight.require_linux()
+    lab_preflight.require_linux()
     if not _all_run(names):
-        preflight.check(needs_tools=bool(toolchain.missing()))
+        lab_preflight.check(needs_tools=bool(toolchain.missing()))
     for name in names:
-        kubeconfig.check_conflict(name)
+        own_contexts.check_conflict(name)
         traffic.check(name, _read_settings(Cluster(name, 0)))
     toolchain.install_all(observe)
-    archives = images.build_all(observe)
+    archives = lab_images.build_all(observe)
     with locked(names, observe) as shared_parts:
         with shared_parts():
             clusters = cluster_registry.allocate(names, creator, node_count)
@@ -115,17 +120,17 @@ def up(  # noqa: PLR0913 - independent settings with defaults
 
 def down(names: Sequence[str] = (), observe: Observer = ignore) -> tuple[str, ...]:
     """Delete lab clusters (default: all) and return their names."""
-    preflight.require_root()
+    lab_preflight.require_root()
     with locked(names or [c.name for c in cluster_registry.list_clusters()], observe) as shared_parts:
         chosen = cluster_registry.choose(names, "name only clusters that exist. To list them, run: meshkit lab status")
         for c in chosen:
-            mounts.check(c.folder)
+            isolation.check_deletable(c.folder)
         with shared_parts():
             _disconnect(chosen)
         _each(chosen, lambda c: _down(c, observe))
         with shared_parts():
             if not cluster_registry.remove(chosen):
-                cluster.down(containerd.IMAGES.cluster)
+                lab_cluster.down(containerd.IMAGES.cluster)
                 isolation.remove_folders()
                 _remove_empty_folders()
     return tuple(c.name for c in chosen)
@@ -136,8 +141,8 @@ def load(files: Sequence[Path], names: Sequence[str] = (), observe: Observer = i
 
     Import nothing if a file is invalid or a cluster is not running.
     """
-    preflight.require_root()
-    archives = [archive.read(path) for path in files]
+    lab_preflight.require_root()
+    archives = [containerd.read_archive(path) for path in files]
     with locked(names or [c.name for c in cluster_registry.list_clusters()], observe):
         clusters = cluster_registry.choose(names)
         if not clusters:
@@ -145,13 +150,13 @@ def load(files: Sequence[Path], names: Sequence[str] = (), observe: Observer = i
                 "can't import images: the lab has no clusters", hint="start clusters: meshkit lab up aks eks"
             )
         for c in clusters:
-            if not cluster.is_running(c):
+            if not lab_cluster.is_running(c):
                 raise MeshkitError(
                     "can't import images: the cluster is not running",
                     hint=f"start the cluster: meshkit lab up {c.name}",
                     scope=c.name,
                 )
-            if stopped := " ".join(each.name for each in c.nodes if node.is_stopped(each)):
+            if stopped := " ".join(each.name for each in c.nodes if lab_node.is_stopped(each)):
                 raise MeshkitError(
                     "can't import images: a node is stopped, and would lack them later",
                     hint=f"start the stopped nodes: meshkit lab start {stopped}",
@@ -163,20 +168,20 @@ def load(files: Sequence[Path], names: Sequence[str] = (), observe: Observer = i
 
 def status() -> tuple[ClusterStatus, ...]:
     """Return the state of all lab clusters."""
-    preflight.require_root()
+    lab_preflight.require_root()
     clusters = cluster_registry.list_clusters()
     with ThreadPoolExecutor(max(len(clusters), 1)) as pool:
-        ready = list(pool.map(cluster.is_running, clusters))
+        ready = list(pool.map(lab_cluster.is_running, clusters))
     return tuple(_read_status(c, is_ready=is_ready) for c, is_ready in zip(clusters, ready, strict=True))
 
 
-def pair(a: str, b: str | None) -> tuple[places.Place, places.Place | None]:
+def pair(a: str, b: str | None) -> tuple[topology.Place, topology.Place | None]:
     """Return the ends of a link: clusters, zones or nodes. Raise UsageError if the lab has no such link."""
-    preflight.require_root()
+    lab_preflight.require_root()
     clusters = cluster_registry.list_clusters()
-    first = places.find(a, clusters)
-    second = None if b in {None, places.EVERYTHING} else places.find(str(b), clusters)
-    places.check_link(first, second)
+    first = topology.find_place(a, clusters)
+    second = None if b in {None, topology.EVERYTHING} else topology.find_place(str(b), clusters)
+    topology.check_link(first, second)
     if wan.is_outdated():
         with locked((), ignore) as shared_parts, shared_parts():
             reconnect()
@@ -191,9 +196,9 @@ def list_other_cuts(a: str, b: str) -> list[tuple[str, str]]:
         frozenset(pair): (near, far)
         for pair in sorted(cuts)
         for near, far in (pair, pair[::-1])
-        if places.have_common_node(a, near, clusters) and places.have_common_node(b, far, clusters)
+        if topology.have_common_node(a, near, clusters) and topology.have_common_node(b, far, clusters)
     }
-    return [(far, near) if near == places.EVERYTHING else (near, far) for near, far in related.values()]
+    return [(far, near) if near == topology.EVERYTHING else (near, far) for near, far in related.values()]
 
 
 def reconnect() -> None:
@@ -203,15 +208,15 @@ def reconnect() -> None:
 
 def install_tools(observe: Observer = ignore, *, download: bool | None = None) -> None:
     """Install the tools and create the images that ``up`` needs. ``toolchain.install_all`` describes ``download``."""
-    preflight.check(needs_tools=download is False or bool(toolchain.missing()))
+    lab_preflight.check(needs_tools=download is False or bool(toolchain.missing()))
     toolchain.install_all(observe, download=download)
-    images.build_all(observe)
+    lab_images.build_all(observe)
 
 
 def _connect(clusters: Sequence[Cluster], change: wan.LinkChange) -> None:
     """Create the clusters' networks, and connect the clusters to the emulated WAN."""
     for c in clusters:
-        network.up(c)
+        lab_network.up(c)
     wan.start(_joinable(cluster_registry.list_clusters()), change.applied(wan.Link()), required=clusters)
     if change != UNCHANGED:
         for a, b in combinations(clusters, 2):
@@ -226,22 +231,22 @@ def _disconnect(clusters: Sequence[Cluster]) -> None:
     else:
         wan.stop()
     for c in clusters:
-        network.down(c)
+        lab_network.down(c)
 
 
 def _joinable(clusters: Sequence[Cluster]) -> list[Cluster]:
     """Return the clusters whose network namespace exists."""
-    return [c for c in clusters if network.exists(c)]
+    return [c for c in clusters if lab_network.exists(c)]
 
 
 def _all_run(names: Sequence[str]) -> bool:
     known = {c.name: c for c in cluster_registry.list_clusters()}
-    return all(name in known and cluster.is_running(known[name]) for name in names)
+    return all(name in known and lab_cluster.is_running(known[name]) for name in names)
 
 
 def _read_status(c: Cluster, *, is_ready: bool) -> ClusterStatus:
-    nodes = tuple(NodeStatus(each.name, each.zone, each.address, node.read_state(each)) for each in c.nodes)
-    count = sum(len(processes(name)) for name in {c.name, *(each.name for each in c.nodes)})
+    nodes = tuple(NodeStatus(each.name, each.zone, each.address, lab_node.read_state(each)) for each in c.nodes)
+    count = sum(len(list_processes(name)) for name in {c.name, *(each.name for each in c.nodes)})
     return ClusterStatus(
         name=c.name,
         address=c.address,
@@ -253,33 +258,33 @@ def _read_status(c: Cluster, *, is_ready: bool) -> ClusterStatus:
     )
 
 
-def _read_settings(c: Cluster) -> settings.Settings:
-    return settings.read(settings.desired_file(c))
+def _read_settings(c: Cluster) -> traffic_settings.Settings:
+    return traffic_settings.read(traffic_settings.desired_file(c))
 
 
-def _up(c: Cluster, archives: Sequence[Path], traffic: settings.SettingsChange, observe: Observer) -> None:
+def _up(c: Cluster, archives: Sequence[Path], traffic: traffic_settings.SettingsChange, observe: Observer) -> None:
     begin = time.monotonic()
-    observe(Started(cluster.TASK, c.name, UP_EXPECTED_S))
-    started = cluster.up(c, archives, observe)
-    configured = cluster.configure(c, traffic)
+    observe(Started(lab_cluster.TASK, c.name, UP_EXPECTED_S))
+    started = lab_cluster.up(c, archives, observe)
+    configured = lab_cluster.configure(c, traffic)
     text = "changed the settings of the running cluster" if configured else "the cluster was already running"
     text = f"ready at {c.address}" if started else text
     if c.has_zones:
-        stopped = [each.name for each in c.nodes if node.is_stopped(each)]
+        stopped = [each.name for each in c.nodes if lab_node.is_stopped(each)]
         text += f", with {c.node_count} nodes" + (f" (stopped: {', '.join(stopped)})" if stopped else "")
-    observe(Finished(cluster.TASK, time.monotonic() - begin, c.name, changed=started or configured, text=text))
+    observe(Finished(lab_cluster.TASK, time.monotonic() - begin, c.name, changed=started or configured, text=text))
 
 
 def _down(c: Cluster, observe: Observer) -> None:
     begin = time.monotonic()
     observe(Started("delete cluster", c.name, DOWN_EXPECTED_S))
-    for path in {*kubeconfig.files(), *_read_kubeconfig_paths(c)}:
-        kubeconfig.remove(path, c.name)
-    cluster.down(c)
+    for path in {*own_contexts.files(), *_read_kubeconfig_paths(c)}:
+        own_contexts.remove(path, c.name)
+    lab_cluster.down(c)
     observe(Finished("delete cluster", time.monotonic() - begin, c.name, text="deleted"))
 
 
-def _load(c: Cluster, archives: Sequence[archive.ImageArchive], observe: Observer) -> None:
+def _load(c: Cluster, archives: Sequence[containerd.ImageArchive], observe: Observer) -> None:
     begin = time.monotonic()
     observe(Started("import images", c.name, LOAD_EXPECTED_S * len(archives)))
     for file in archives:
@@ -294,10 +299,10 @@ def _load(c: Cluster, archives: Sequence[archive.ImageArchive], observe: Observe
 def _add_context(c: Cluster) -> None:
     """Add a cluster's context to the kubeconfig, and record the kubeconfig's path for ``down``."""
     # "down" may run with another KUBECONFIG.
-    path = kubeconfig.default_file()
+    path = own_contexts.default_file()
     paths = {*_read_kubeconfig_paths(c), path.absolute()}
     (c.folder / KUBECONFIG_PATHS).write_text("".join(f"{file}\n" for file in paths))
-    kubeconfig.merge(path, pki.kubeconfig(c))
+    own_contexts.merge(path, lab_pki.kubeconfig(c))
 
 
 def _read_kubeconfig_paths(c: Cluster) -> frozenset[Path]:
@@ -318,7 +323,7 @@ def _each(clusters: Sequence[Cluster], work: Callable[[Cluster], None]) -> None:
                 except MeshkitError as error:
                     errors.append(error)
         except KeyboardInterrupt:
-            waiting.interrupt()
+            lab_processes.interrupt()
             raise
     if len(errors) == 1:
         raise errors[0]
@@ -330,3 +335,66 @@ def _remove_empty_folders() -> None:
     for folder in (lab_folder(), Path("/run/meshkit-lab")):
         with suppress(OSError):  # not empty, or a disk that the user mounted there
             folder.rmdir()
+
+
+STOP_TASK = "stop node"
+START_TASK = "start node"
+START_EXPECTED_S = 10.0
+
+
+def stop_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
+    """Turn off the nodes of these nodes, zones or clusters without warning. Return the nodes."""
+    nodes = _find_nodes(names)
+    with locked([each.cluster.name for each in nodes], observe):
+        begin = time.monotonic()
+        was_stopped = {each: lab_node.is_stopped(each) for each in nodes}
+        for each in nodes:
+            lab_network.silence(each)  # all nodes of a zone fail at the same moment
+        for each in nodes:
+            observe(Started(STOP_TASK, each.name))
+            lab_node.stop(each)
+            text = "the node was already stopped" if was_stopped[each] else "stopped"
+            observe(Finished(STOP_TASK, time.monotonic() - begin, each.name, changed=not was_stopped[each], text=text))
+    return nodes
+
+
+def start_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
+    """Start the nodes of these nodes, zones or clusters, and wait until they are ready. Return the nodes."""
+    nodes = _find_nodes(names)
+    for owner in dict.fromkeys(each.cluster for each in nodes):
+        if not lab_api.is_ready(owner):
+            raise MeshkitError(
+                "can't start nodes: the API server is not running",
+                hint=f"start the cluster first: meshkit lab up {owner.name}",
+                scope=owner.name,
+            )
+    with locked([each.cluster.name for each in nodes], observe) as shared_parts:
+        begin = time.monotonic()
+        archives = lab_images.build_all(observe)
+        missing = [each for each in nodes if not lab_node.is_running(each)]
+        for each in nodes:
+            observe(Started(START_TASK, each.name, START_EXPECTED_S))
+        with Pool(len(nodes)) as pool:
+            booted = {each: pool.submit(lab_node.boot, each, archives) for each in missing}
+        with shared_parts():
+            reconnect()
+        joined = {each: lab_cluster.join(each, future.result()) for each, future in booted.items()}
+        for each in nodes:
+            if each in joined:
+                lab_cluster.wait_for_node(each, joined[each])
+            text = f"ready at {each.address}" if each in joined else "the node was already running"
+            observe(Finished(START_TASK, time.monotonic() - begin, each.name, changed=each in joined, text=text))
+    return nodes
+
+
+def _find_nodes(names: Sequence[str]) -> tuple[Node, ...]:
+    lab_preflight.require_root()
+    clusters = cluster_registry.list_clusters()
+    found = [topology.find_place(name, clusters) for name in names]
+    for place in found:
+        if not place.cluster.has_zones:
+            raise UsageError(
+                f"can't stop or start the only node of {place.name}, because it also runs the control plane",
+                hint="start another cluster with several nodes: meshkit lab up NAME --nodes 3",
+            )
+    return tuple(dict.fromkeys(each for place in found for each in place.nodes))

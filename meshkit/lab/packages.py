@@ -15,7 +15,7 @@ from pathlib import Path
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Finished, Observer, Started, TaskFailed, ignore
 from meshkit.base.redaction import shorten
-from meshkit.lab import program
+from meshkit.lab import setup_programs
 
 COMMANDS = {
     "containerd": "containerd",
@@ -105,4 +105,4 @@ def _services_stopped() -> Iterator[None]:
 
 
 if __name__ == "__main__":
-    program.run(partial(install, sys.argv[1:]))
+    setup_programs.run(partial(install, sys.argv[1:]))

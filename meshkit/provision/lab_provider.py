@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.process.threads import Pool
-from meshkit.lab import cluster_registry, kubeconfig, lab, packages, pki, preflight, toolchain, wan
-from meshkit.lab.traffic.settings import SettingsChange
-from meshkit.provision import contexts, losses
-from meshkit.provision.contexts import CONFLICT
-from meshkit.provision.inventory import Inventory
-from meshkit.provision.losses import Losses
-from meshkit.provision.records import Plan, Record
+from meshkit.lab import cluster_registry, lab, lab_pki, lab_preflight, own_contexts, packages, toolchain, wan
+from meshkit.lab.traffic.traffic_settings import SettingsChange
+from meshkit.provision import cluster_losses, provisioned_contexts
+from meshkit.provision.cluster_inventory import Inventory
+from meshkit.provision.cluster_losses import Losses
+from meshkit.provision.cluster_records import Plan, Record
+from meshkit.provision.provisioned_contexts import CONFLICT
 
 DELAY_S = 0.035
 
@@ -32,12 +32,12 @@ class LabProvider:
 
     def plan(self, records: Sequence[Record]) -> list[Plan]:
         """Check that the names are free, and return a plan for each cluster."""
-        preflight.require_root()
+        lab_preflight.require_root()
         creators = {node.name: node.creator for node in cluster_registry.list_clusters()}
         for name in (record.name for record in records):
             if creators.get(name, self.inventory.federation) != self.inventory.federation:
                 raise UsageError(f"the lab already has a cluster {name} that this file didn't create", hint=CONFLICT)
-            kubeconfig.check_conflict(name, hint=CONFLICT)
+            own_contexts.check_conflict(name, hint=CONFLICT)
         return [
             Plan("keep", it) if it.name in creators else Plan("create", it, (Change("create", "lab cluster", it.name),))
             for it in records
@@ -55,12 +55,14 @@ class LabProvider:
     def check_access(self, records: Sequence[Record]) -> None:
         """Raise MeshkitError unless the user is root, if the lab still has one of the clusters."""
         if self._find_own(records):
-            preflight.require_root()
+            lab_preflight.require_root()
 
     def list_losses(self, records: Sequence[Record]) -> list[Losses]:
         """Return what is deleted with each cluster."""
         own = self._find_own(records)
-        return [self._read_losses(it) if it.name in own else Losses((losses.name_cluster(it),)) for it in records]
+        return [
+            self._read_losses(it) if it.name in own else Losses((cluster_losses.name_cluster(it),)) for it in records
+        ]
 
     def delete(self, records: Sequence[Record], named: Sequence[Deletion], *, force: bool) -> list[str]:
         """Delete clusters. Their load balancers and volumes end with them."""
@@ -73,13 +75,13 @@ class LabProvider:
 
     def _read_losses(self, record: Record) -> Losses:
         try:
-            entries = pki.kubeconfig(cluster_registry.find(record.name))
-            session = contexts.connect_with(self.inventory, record, entries, timeout_s=0)
-            return losses.read(session.kube[record.name], record)
+            entries = lab_pki.kubeconfig(cluster_registry.find(record.name))
+            session = provisioned_contexts.connect_with(self.inventory, record, entries, timeout_s=0)
+            return cluster_losses.read(session.kube[record.name], record)
         except OSError as error:  # the user isn't root, or the cluster never started
-            return losses.describe_unreadable(record, MeshkitError(str(error)))
+            return cluster_losses.describe_unreadable(record, MeshkitError(str(error)))
         except MeshkitError as error:
-            return losses.describe_unreadable(record, error)
+            return cluster_losses.describe_unreadable(record, error)
 
     def _find_own(self, records: Sequence[Record]) -> list[str]:
         own = {node.name for node in cluster_registry.list_clusters() if node.creator == self.inventory.federation}
@@ -91,7 +93,7 @@ class LabProvider:
         tools = toolchain.missing()
         if not missing and not tools:
             return
-        preflight.check(needs_tools=bool(tools), needs_packages=False)
+        lab_preflight.check(needs_tools=bool(tools), needs_packages=False)
         if missing:
             self.confirm(f"install the Debian packages {', '.join(missing)}?")
         with Pool(1) as pool:

@@ -9,12 +9,12 @@ from typing import Protocol
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Approvals, Deletion
-from meshkit.provision import addons, configuration, losses
+from meshkit.provision import cluster_losses, cluster_records, tofu_configuration
 from meshkit.provision.clouds import LAB
-from meshkit.provision.inventory import Inventory
-from meshkit.provision.losses import Losses
-from meshkit.provision.records import Plan, Record
-from meshkit.provision.spec import ClusterSpec
+from meshkit.provision.cluster_inventory import Inventory
+from meshkit.provision.cluster_losses import Losses
+from meshkit.provision.cluster_records import Plan, Record
+from meshkit.provision.cluster_spec import ClusterSpec
 
 FIXED = ("cloud", "region", "account", "subnets", "network", "zones")
 """Settings that need a new cluster. OpenTofu would lose track of the old one, or leave its volumes without nodes."""
@@ -55,7 +55,7 @@ class Provisioner:
         create = partial(self._create_record, has_dns=has_dns)
         with_account = {name for name, spec in specs.items() if spec.account}
         known = self.inventory.clusters
-        specs = configuration.choose_networks(specs, {name: each.spec.network for name, each in known.items()})
+        specs = tofu_configuration.choose_networks(specs, {name: each.spec.network for name, each in known.items()})
         specs = {name: _keep_equivalents(spec, known.get(name)) for name, spec in specs.items()}
         specs = {name: _keep_allowed_ranges(name, spec, known) for name, spec in specs.items()}
         reasons = {name: _find_reason(known[name], spec) for name, spec in specs.items() if name in known}
@@ -103,7 +103,7 @@ class Provisioner:
         left: list[str] = []
         for provider, records in self._group(self.inventory.clusters[name] for name in names):
             for each in provider.list_losses(records):
-                losses.require(approvals, each.deletions)
+                cluster_losses.require(approvals, each.deletions)
             left += provider.delete(records, named, force=force)
         return left
 
@@ -122,7 +122,7 @@ class Provisioner:
 
     def _create_record(self, name: str, spec: ClusterSpec, *, has_dns: bool) -> Record:
         cloud_name = self._choose(spec).choose_name(name)
-        return Record(name, cloud_name, spec, addons=addons.choose_for_new(spec, has_dns=has_dns))
+        return Record(name, cloud_name, spec, addons=cluster_records.choose_new_addons(spec, has_dns=has_dns))
 
     def _choose(self, spec: ClusterSpec) -> Provider:
         return self.lab if spec.cloud == LAB else self.clouds
@@ -143,7 +143,7 @@ def find_other_key(record: Record, spec: ClusterSpec) -> str:
 
 
 def _update_record(old: Record, spec: ClusterSpec) -> Record:
-    return replace(old, spec=spec, addons=addons.choose_for_existing(old, spec))
+    return replace(old, spec=spec, addons=cluster_records.choose_existing_addons(old, spec))
 
 
 def _keep_equivalents(spec: ClusterSpec, old: Record | None) -> ClusterSpec:

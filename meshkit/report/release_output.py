@@ -7,7 +7,15 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from meshkit.base.model.changes import format_deletions
-from meshkit.deploy.outcomes import DRIFTED, NOT_READY, SECRET_DRIFT, UNREACHABLE, HistoryEntry, ReleaseStatus, Rollout
+from meshkit.deploy.release_outcomes import (
+    DRIFTED,
+    NOT_READY,
+    SECRET_DRIFT,
+    UNREACHABLE,
+    HistoryEntry,
+    ReleaseStatus,
+    Rollout,
+)
 from meshkit.report import formatting
 
 MAX_LINES = 20

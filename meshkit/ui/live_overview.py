@@ -21,8 +21,8 @@ from typing import Any
 
 from meshkit.base.model import thresholds
 from meshkit.base.model.federation_state import DatacenterState, FederationState, ListedProblem
-from meshkit.deploy import release_status
-from meshkit.deploy.outcomes import RUNNING, ReleaseStatus
+from meshkit.deploy import release_records
+from meshkit.deploy.release_outcomes import RUNNING, ReleaseStatus
 from meshkit.diagnosis.health import health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.health.health_observation import Unreadable
@@ -444,7 +444,7 @@ def _find_releases(clusters: Mapping[str, Cluster], now: float) -> tuple[Release
     sightings = {name: cluster.releases.value or () for name, cluster in clusters.items()}
     statuses = [
         replace(each, state=UNKNOWN_RELEASE, detail="no current data") if each.cluster in outdated else each
-        for each in release_status.summarize(sightings)
+        for each in release_records.summarize(sightings)
     ]
     found = [Release(title, tuple(group)) for title, group in groupby(statuses, lambda s: f"{s.namespace}/{s.name}")]
     return tuple(sorted(found, key=lambda release: (not release.is_running, not release.faulty)))

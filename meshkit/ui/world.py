@@ -17,7 +17,7 @@ from meshkit.base import denials
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
-from meshkit.deploy.release_status import Sighting
+from meshkit.deploy.release_records import Sighting
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries

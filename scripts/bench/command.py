@@ -20,7 +20,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART
 from meshkit.cli import console
-from meshkit.lab import interpreter
+from meshkit.lab import lab_images
 
 Figures = dict[str, Any]
 Table = tuple[Sequence[str], Sequence[Sequence[str]]]
@@ -45,7 +45,7 @@ def run(options: argparse.Namespace, measure: Callable[[], Figures], table: Call
     """Measure, print the table, write the JSON file and return the figures. Exit if a measurement fails."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # with it, each command would compile all modules again
-    os.environ.setdefault(interpreter.COMPILED_VARIABLE, "0")  # new lab clusters get a Python like the published one
+    os.environ.setdefault(lab_images.COMPILED_VARIABLE, "0")  # new lab clusters get a Python like the published one
     try:
         figures = measure()
     except MeshkitError as error:

@@ -16,9 +16,9 @@ from bench.traffic import meshkit
 from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
-from meshkit.lab import cluster, cluster_registry, images, lab, toolchain
-from meshkit.lab.command import run
-from meshkit.lab.traffic import settings
+from meshkit.lab import cluster_registry, lab, lab_cluster, lab_images, toolchain
+from meshkit.lab.lab_processes import run
+from meshkit.lab.traffic import traffic_settings
 
 CLIENT = Path(__file__).with_name("database_client.py")
 IMAGE = "meshkit.local/etcd:1"
@@ -36,8 +36,8 @@ MANY = "many"
 def compare_commits(bench: Bench) -> Figures:
     """Write to two etcd clusters with a member in each datacenter. One uses names, and the other pod addresses."""
     sides = {"here": bench.here, "there": bench.there}
-    image = images.Image(IMAGE, {"/usr/bin/etcd": toolchain.tool("etcd")}, "100", ("/bin/sleep", "infinity"))
-    lab.load([images._build(image, ignore)], [dc.context for dc in sides.values()])  # noqa: SLF001 - not a lab's image
+    image = lab_images.Image(IMAGE, {"/usr/bin/etcd": toolchain.tool("etcd")}, "100", ("/bin/sleep", "infinity"))
+    lab.load([lab_images._build(image, ignore)], [dc.context for dc in sides.values()])  # noqa: SLF001 - not a lab's image
     with ExitStack() as stack:
         stack.enter_context(_route_pods(bench))
         pods = {}
@@ -122,10 +122,12 @@ def _expose(bench: Bench, dc: Datacenter, service: str, port: int) -> Iterator[N
 @contextmanager
 def _route_pods(bench: Bench) -> Iterator[None]:
     names = (bench.here.context, bench.there.context)
-    before = {each: settings.read(settings.desired_file(each)) for each in cluster_registry.choose(names)}
+    before = {
+        each: traffic_settings.read(traffic_settings.desired_file(each)) for each in cluster_registry.choose(names)
+    }
     try:
         meshkit("lab", "up", *names, "--routed-pods")
         yield
     finally:
         for each, old in before.items():
-            cluster.configure(each, settings.SettingsChange.create_reset(old))
+            lab_cluster.configure(each, traffic_settings.SettingsChange.create_reset(old))

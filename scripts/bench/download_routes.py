@@ -16,8 +16,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.lab import lab, wan
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import run, wait_until
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 from meshkit.services.expose.pod.proxy_names import PROXY, SELECTOR
 

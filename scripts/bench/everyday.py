@@ -20,7 +20,7 @@ from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 PARTS = ("new_export", "failing_pod", "replaced_pods")
 FAULTS = {"hang": "hangs", "error": "answers 500"}

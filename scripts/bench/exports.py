@@ -20,8 +20,7 @@ from meshkit.cli import terminal
 from meshkit.cli.shared_options import ExistingFederation
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.lab import toolchain
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import run, wait_until
 from meshkit.services.exports.export_objects import COMPONENT
 from meshkit.services.expose.pod.proxy_names import SELECTOR
 

@@ -23,8 +23,7 @@ from meshkit.cli.shared_options import ExistingFederation
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab import toolchain
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import run, wait_until
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import desired_exposures, exposure_verification

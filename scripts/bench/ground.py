@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 
 PARTS = Path(__file__).parent
 PROBER_CORE = 0

@@ -15,7 +15,7 @@ from bench.exposure import NAMESPACE, Bench, create_address
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
-from meshkit.lab import images, lab
+from meshkit.lab import lab, lab_images
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 
@@ -51,8 +51,8 @@ def find_program() -> Path:
 
 def install(bench: Bench, here: Kube, there: Kube, server: str) -> str:
     """Start the chain to the server's address, and return the address of its first hop."""
-    image = images.Image(IMAGE, {"/usr/sbin/haproxy": find_program()}, "100", ("/usr/sbin/haproxy",))
-    lab.load([images._build(image, ignore)], [bench.here.context, bench.there.context])  # noqa: SLF001 - not a lab's image
+    image = lab_images.Image(IMAGE, {"/usr/sbin/haproxy": find_program()}, "100", ("/usr/sbin/haproxy",))
+    lab.load([lab_images._build(image, ignore)], [bench.here.context, bench.there.context])  # noqa: SLF001 - not a lab's image
     authority = Authority.create(certs.load_profile("ca"), "bench", datetime.now(UTC))
     _start(there, END, _issue(authority, SERVING_NAME), server, accept=TLS)
     _start(there, MIDDLE, {}, _publish(there, END))

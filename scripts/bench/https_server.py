@@ -5,8 +5,7 @@ from __future__ import annotations
 import secrets
 
 from bench.ground import Ground
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import run, wait_until
 
 PORT = 7004
 NAME = "bench.test"

@@ -16,7 +16,7 @@ from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.backends.kube_client import KubeClient
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 NAMES = ("idle-a", "idle-b")

@@ -19,8 +19,7 @@ from pathlib import Path
 
 from bench.ground import Ground, end
 from meshkit.base.errors import MeshkitError
-from meshkit.lab.command import run
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import run, wait_until
 
 NEAR = "bench-near"
 FAR = "bench-far"

@@ -11,8 +11,8 @@ from pathlib import Path
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
 from meshkit.clusters.backends.client_protocols import Kube, Manifest
-from meshkit.lab import cgroups
-from meshkit.lab.command import run
+from meshkit.lab import isolation
+from meshkit.lab.lab_processes import run
 
 SOCKET_MEMORY = re.compile(r"skmem:\(r(\d+),rb\d+,t\d+,tb\d+,f(\d+),w(\d+)")
 """The received, reserved and queued bytes of a socket in the output of ss(8)."""
@@ -53,9 +53,11 @@ def read_memory(pid: int) -> dict[str, int]:
     lines = Path(f"/proc/{pid}/cgroup").read_text(encoding="ascii").splitlines()
     groups = {controller: path.lstrip("/") for _, controller, path in (line.split(":", 2) for line in lines)}
     if "memory" in groups:  # cgroup v1 doesn't count the buffers of sockets
-        container = int((cgroups.ROOT / "memory" / groups["memory"] / "memory.usage_in_bytes").read_text()) + buffers
+        container = (
+            int((isolation.CGROUP_ROOT / "memory" / groups["memory"] / "memory.usage_in_bytes").read_text()) + buffers
+        )
     else:
-        container = int((cgroups.ROOT / groups[""] / "memory.current").read_text())
+        container = int((isolation.CGROUP_ROOT / groups[""] / "memory.current").read_text())
     return {"resident": resident, "buffers": buffers, "container": container}
 
 

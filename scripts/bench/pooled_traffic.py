@@ -17,7 +17,7 @@ from bench.command import Figures, say
 from bench.pooled_client import WRONG_DIGEST
 from bench.traffic import Pod
 from meshkit.base.errors import MeshkitError
-from meshkit.lab.command import run
+from meshkit.lab.lab_processes import run
 
 CLIENT = Path(__file__).with_name("pooled_client.py")
 

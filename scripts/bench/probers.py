@@ -19,7 +19,7 @@ from bench.ground import OTHER_CORE, PARTS, PROBER_CORE, Ground, cpu_s, end
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Observer, ignore
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 PORTS = {"tcp": 7001, "http": 7002, "udp": 7003, "https": https_server.PORT}
 BLACKBOX_PORT = 9215

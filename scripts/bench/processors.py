@@ -12,7 +12,7 @@ from pathlib import Path
 
 from bench.ground import cpu_s
 from meshkit.base.errors import MeshkitError
-from meshkit.lab import cgroups
+from meshkit.lab import isolation
 
 SAMPLE_S = 2.0
 PERIOD_US = 100_000
@@ -86,13 +86,13 @@ def _read_processes() -> dict[tuple[str, int], float]:
 @contextmanager
 def starve_proxies(clusters: Sequence[str], share: float) -> Iterator[None]:
     """Measure the CPU time of each Envoy container, and limit it to this share until the context exits."""
-    is_version_1 = (cgroups.ROOT / "cpu").is_dir()
+    is_version_1 = (isolation.CGROUP_ROOT / "cpu").is_dir()
     root, name, unlimited = ("cpu", "cpu.cfs_quota_us", "-1") if is_version_1 else ("", "cpu.max", "max")
     envoys = {pid for group, pid in _read_processes() if group == "Envoy"}
     before = {
         (file.with_name(name), pid): cpu_s(pid)
         for cluster in clusters
-        for file in (cgroups.ROOT / root / f"meshkit-{cluster}").rglob("cgroup.procs")
+        for file in (isolation.CGROUP_ROOT / root / f"meshkit-{cluster}").rglob("cgroup.procs")
         for pid in envoys.intersection(map(int, file.read_text().split()))
     }
     if not before:

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.events import ignore
-from meshkit.lab import images, toolchain
-from meshkit.lab.command import run
+from meshkit.lab import lab_images, toolchain
+from meshkit.lab.lab_processes import run
 
 IMAGE = "meshkit.local/release"
 PORT = 8080
@@ -21,7 +21,7 @@ def build_image() -> Path:
     """Return the archive of the image, which also contains curl."""
     files = {f"/usr/bin/{name}": Path(shutil.which(name) or name) for name in ("nginx", "curl")}
     command = ("/usr/bin/nginx", "-e", "stderr", "-c", "/config/nginx.conf")
-    return images._build(images.Image(f"{IMAGE}:1", files, "100", command), ignore)  # noqa: SLF001 - not a lab's image
+    return lab_images._build(lab_images.Image(f"{IMAGE}:1", files, "100", command), ignore)  # noqa: SLF001 - not a lab's image
 
 
 def create_chart(folder: Path) -> Path:

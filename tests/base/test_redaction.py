@@ -21,7 +21,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.redaction import MIN_SECRET_LENGTH, KnownSecrets
 from meshkit.diagnosis.support.bundle_content import Redactor
-from meshkit.lab import command
+from meshkit.lab import lab_processes
 from meshkit.mesh.pki.secret_types import Token
 from meshkit.probes import reasons
 from meshkit.probes.mechanisms import http_request
@@ -133,7 +133,7 @@ OTHER_CUTS = {
     ("mesh/federation/dns/dns_forwarding.py", "dc.name"): "a zone's name",
     ("mesh/pki/authority.py", "content"): "it writes a PEM file",
     ("base/pod/pod_http.py", "' '.join(text.split())"): "it has removed the request's only secret",
-    ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",
+    ("provision/tofu_failures.py", "done.problem.splitlines()"): "each line is a whole error",
     ("report/release_output.py", "started"): "a time",
     ("diagnosis/trace/plain/corefile.py", "text[start:brace.start()]"): "it parses the line with a block's zones",
     ("base/yaml/yaml_loader.py", "text"): "it detects the encoding",
@@ -225,5 +225,5 @@ def test_details_of_probes_have_no_part_of_secret():
 def test_output_of_failed_program_has_no_part_of_secret():
     program = "import sys; sys.exit('password=' + sys.stdin.read())"
     with pytest.raises(MeshkitError) as raised:
-        command.run(sys.executable, "-c", program, text=CANARY * 70)
+        lab_processes.run(sys.executable, "-c", program, text=CANARY * 70)
     assert "QZX" not in raised.value.detail

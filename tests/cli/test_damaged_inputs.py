@@ -19,7 +19,7 @@ from fakes.federation import FakeFederation
 from fakes.servers import CertificateFiles, api_server
 from meshkit.base.errors import MeshkitError
 from meshkit.cli.app import app
-from meshkit.lab import lab, packages, preflight, toolchain
+from meshkit.lab import lab, lab_preflight, packages, toolchain
 from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
@@ -189,8 +189,8 @@ def run_lab(meshkit: Meshkit, state: Path, monkeypatch: pytest.MonkeyPatch) -> C
     del state
     monkeypatch.setenv("MESHKIT_LAB_DIR", str(Path.cwd()))
     for owner, name in (
-        (preflight, "require_root"),
-        (preflight, "check"),
+        (lab_preflight, "require_root"),
+        (lab_preflight, "check"),
         (packages, "missing"),
         (toolchain, "missing"),
     ):

@@ -13,9 +13,9 @@ from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
 from meshkit.api.demo import digits, page_server
 from meshkit.api.demo.demo_installation import FEDERATION
-from meshkit.lab import cluster_registry, lab, packages, preflight, toolchain, wan
+from meshkit.lab import cluster_registry, lab, lab_preflight, packages, toolchain, wan
 from meshkit.lab.topology import Cluster
-from meshkit.lab.traffic.settings import SettingsChange
+from meshkit.lab.traffic.traffic_settings import SettingsChange
 from meshkit.mesh.federation.state_directory import State
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 
@@ -55,8 +55,8 @@ def fake(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, world: FakeFederation)
     monkeypatch.setenv("MESHKIT_LAB_DIR", str(tmp_path / "lab"))
     for name in ("SUDO_UID", "MESHKIT_CACHE_DIR"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(preflight, "require_root", lambda: None)
-    monkeypatch.setattr(preflight, "check", lambda **_: None)
+    monkeypatch.setattr(lab_preflight, "require_root", lambda: None)
+    monkeypatch.setattr(lab_preflight, "check", lambda **_: None)
     monkeypatch.setattr(packages, "missing", lambda: made.missing)
     monkeypatch.setattr(packages, "install", made.install)
     monkeypatch.setattr(toolchain, "missing", lambda: ())

@@ -17,10 +17,9 @@ from meshkit.base.files import formats
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref, ReleaseName
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.deploy import object_drift, records
-from meshkit.deploy.records import Record
-from meshkit.deploy.release_lease import ReleaseLease
-from meshkit.deploy.site import Site
+from meshkit.deploy import object_drift, release_records
+from meshkit.deploy.helm_revisions import Site
+from meshkit.deploy.release_records import Record, ReleaseLease
 
 DEPLOY, ROLLBACK = "deploy -f app.yaml --yes", "deploy rollback backend --yes"
 BROKEN_IN_EKS = {"valuesByCluster": {"eks": {"image": {"tag": "missing"}}}}
@@ -239,7 +238,7 @@ def test_python_deploys_and_deletes_without_leftovers(fleet):
 @pytest.mark.parametrize(
     ("patch", "text"),
     [
-        ({"data": {records.KEY: "[1"}}, "is damaged"),
+        ({"data": {release_records.KEY: "[1"}}, "is damaged"),
         ({"metadata": {"annotations": {formats.ANNOTATION: "2"}}}, "newer version"),
     ],
 )
@@ -275,7 +274,7 @@ def test_heal_keeps_replicas_that_chart_does_not_set(fleet):
     del site.current.objects[1]["spec"]["replicas"]
     edited = [{"manager": "kubectl", "fieldsV1": {"f:spec": {"f:replicas": {}}}}]
     kube.patch(DEPLOYMENT, {"metadata": {"managedFields": edited}, "spec": {"replicas": 4}})
-    assert object_drift.find(kube, site) == []
+    assert object_drift.find_drift(kube, site) == []
 
 
 def test_file_may_name_clusters_that_options_leave_out(fleet):

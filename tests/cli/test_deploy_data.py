@@ -11,8 +11,8 @@ from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Installation, Ref, ReleaseName
-from meshkit.deploy import records
-from meshkit.deploy.revisions import Revisions
+from meshkit.deploy import release_records
+from meshkit.deploy.helm_revisions import Revisions
 
 AKS = ReleaseName("aks", "shop", "backend")
 ROLLBACK = "deploy rollback backend --yes"
@@ -94,9 +94,9 @@ def test_rollback_returns_to_later_revision_of_helm(fleet, kube, is_released, is
     run_helm(fleet, "2", CLAIM)
     deploy(fleet, "3", CLAIM)
     if is_released:
-        record = records.read(kube, "shop", "backend")
+        record = release_records.read(kube, "shop", "backend")
         *earlier, last = record.entries
-        records.write(kube, replace(record, entries=(*earlier, replace(last, before=earlier[-1].before))))
+        release_records.write(kube, replace(record, entries=(*earlier, replace(last, before=earlier[-1].before))))
     fleet.run(ROLLBACK)
     assert fleet.read_tags() == "2 - -"
 

@@ -17,7 +17,7 @@ from meshkit.cli.lab import create_document
 from meshkit.lab import downloads, lab, toolchain, wan
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.topology import Cluster
-from meshkit.lab.traffic.settings import Openings, Settings, SettingsChange
+from meshkit.lab.traffic.traffic_settings import Openings, Settings, SettingsChange
 
 AKS, EKS = Cluster("aks", 1), Cluster("eks", 2)
 LINKS = {("eks", "aks"): wan.Link(cut=True), ("aks", "eks"): wan.Link(0.035, 0.002, 0.001, 1400)}

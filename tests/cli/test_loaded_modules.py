@@ -30,7 +30,7 @@ UNUSED_BY_ALL = {
     "pyhelm3",
     "rich",
     "scapy",
-    "meshkit.deploy.run",
+    "meshkit.deploy.release_run",
     "meshkit.lab",
     "meshkit.mesh.federation.charts.official.official_chart",
     "meshkit.mesh.federation.runner",

@@ -18,8 +18,8 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation.state_directory import State
-from meshkit.provision import cloud_provider, contexts, emptying
-from meshkit.provision.records import Access, Plan
+from meshkit.provision import cloud_provider, cluster_losses, provisioned_contexts
+from meshkit.provision.cluster_records import Access, Plan
 
 AKS, EKS = {"cloud": "azure", "region": "swedencentral"}, {"cloud": "aws", "region": "eu-west-1"}
 
@@ -50,7 +50,9 @@ class FakeCluster:
 
     def apply(self):
         self.clouds.existing[self.record.cloud_name] = self.record
-        contexts.add(self.inventory, replace(self.record, access=Access("https://127.0.0.1", "", ["x"], ["192.0.2.1"])))
+        provisioned_contexts.add(
+            self.inventory, replace(self.record, access=Access("https://127.0.0.1", "", ["x"], ["192.0.2.1"]))
+        )
 
     def check_access(self):
         if self.record.name in self.clouds.logged_out:
@@ -59,12 +61,12 @@ class FakeCluster:
     def delete(self, named, *, force):
         if self.clouds.is_stuck:
             raise MeshkitError("stuck")
-        session = contexts.connect(self.inventory, self.record, self.record.access, 60)
+        session = provisioned_contexts.connect(self.inventory, self.record, self.record.access, 60)
         session.approvals.add(named)
-        left = () if force else emptying.empty(session, self.record, force=force)
+        left = () if force else cluster_losses.empty_cluster(session, self.record, force=force)
         del self.clouds.existing[self.record.cloud_name]
         self.clouds.world.add_cluster(self.record.name)  # the next cluster with this name is empty
-        contexts.remove(self.inventory.federation, self.record)
+        provisioned_contexts.remove(self.inventory.federation, self.record)
         self.inventory.forget(self.record)
         return (*left, *self.clouds.leftovers)
 
@@ -80,7 +82,7 @@ def clouds(monkeypatch, tmp_path, world):
         session = clients.connect([PlainCluster(record.name, record.name)], ignore, timeout_s)
         return replace(session, clock=world.clock)
 
-    monkeypatch.setattr(contexts, "connect", connect)
+    monkeypatch.setattr(provisioned_contexts, "connect", connect)
     monkeypatch.setattr(cloud_provider, "CloudCluster", lambda *arguments: FakeCluster(made, *arguments))
     monkeypatch.chdir(tmp_path)
     return made

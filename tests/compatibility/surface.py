@@ -17,7 +17,7 @@ import meshkit
 from meshkit.base import errors
 from meshkit.base.compatibility import documents, metrics
 from meshkit.cli.app import app
-from meshkit.deploy import release, strategy
+from meshkit.deploy import app_yaml
 from meshkit.diagnosis.health.health_evaluator import CHECKS
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
@@ -35,9 +35,9 @@ DOCUMENTS = {
     "certificates": "cli/certificates.py",
     "check": "base/model/federation_state.py:CheckResult",
     "check --deep": "report/trace_output.py:issues_as_json report/trace_output.py:finding_as_json",
-    "deploy": "deploy/outcomes.py:Rollout deploy/outcomes.py:ClusterChange",
-    "deploy history": "deploy/outcomes.py:HistoryEntry",
-    "deploy status": "deploy/outcomes.py:ReleaseStatus",
+    "deploy": "deploy/release_outcomes.py:Rollout deploy/release_outcomes.py:ClusterChange",
+    "deploy history": "deploy/release_outcomes.py:HistoryEntry",
+    "deploy status": "deploy/release_outcomes.py:ReleaseStatus",
     "discover": "report/discovery_output.py",
     "dns status": "cli/dns.py:keys",
     "expose": "cli/expose.py services/expose/exposure_verification.py:Answer",
@@ -132,15 +132,15 @@ def _find_keys() -> Names:
         "mesh.yaml": mesh_schema.FederationSchema,
         "mesh.yaml datacenters": mesh_schema.DatacenterSchema,
         "mesh.yaml expose": mesh_schema.ExposeSchema,
-        "app.yaml": release.AppFile,
-        "app.yaml releases": release.Release,
-        "app.yaml checks": release.Check,
-        "app.yaml expose": release.Expose,
-        "app.yaml placement": release.Placement,
-        "app.yaml free": release.Capacity,
-        "app.yaml near": release.Near,
-        "app.yaml rollout": strategy.Strategy,
-        "app.yaml gate": strategy.Gate,
+        "app.yaml": app_yaml.AppFile,
+        "app.yaml releases": app_yaml.Release,
+        "app.yaml checks": app_yaml.Check,
+        "app.yaml expose": app_yaml.Expose,
+        "app.yaml placement": app_yaml.Placement,
+        "app.yaml free": app_yaml.Capacity,
+        "app.yaml near": app_yaml.Near,
+        "app.yaml rollout": app_yaml.Strategy,
+        "app.yaml gate": app_yaml.Gate,
         "probes.yaml": probe_schema.ProbeSchema,
         **{f"probes.yaml {name}": probe_fields.create_schema(name) for name in probe_schema.MECHANISMS},
     }

@@ -4,8 +4,8 @@ import threading
 from dataclasses import replace
 
 from meshkit.clusters.backends.client_protocols import Installation, Ref
-from meshkit.deploy import differences, post_renderer, rendered_objects, routed_services
-from meshkit.deploy.revisions import Revisions
+from meshkit.deploy import object_differences, post_renderer, rendered_objects, routed_services
+from meshkit.deploy.helm_revisions import Revisions
 
 ROUTES = {"backend": {"80": 21000}}
 
@@ -31,7 +31,10 @@ class DeployerContract:
 
         deployer.upgrade(release, replace(first, revision=2, post_renderer=post_renderer.get_program(ROUTES)), stop)
         assert routed_services.find_routes([kube.get(service)]) == ROUTES
-        assert list(differences.compare_objects(stored.read(2).objects, routed_services.route(rendered, ROUTES))) == []
+        assert (
+            list(object_differences.compare_objects(stored.read(2).objects, routed_services.route(rendered, ROUTES)))
+            == []
+        )
 
         stored.abandon(2)
         deployer.roll_back(release, 1, stop)

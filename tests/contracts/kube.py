@@ -11,7 +11,7 @@ import pytest
 from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.clusters.backends import kube_client
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Permission, Ref
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 
 def config_map(name: str, namespace: str, **data: str) -> Manifest:

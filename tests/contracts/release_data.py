@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.deploy.revisions import Revisions
+from meshkit.deploy.helm_revisions import Revisions
 
 NAME = "backend"
 CLAIM = "PersistentVolumeClaim"

@@ -11,8 +11,8 @@ from fakes.workloads import Rollout
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import create_release_labels, get_value, merge_values
 from meshkit.deploy import post_renderer, rendered_objects
-from meshkit.deploy.losses import is_kept
-from meshkit.deploy.revisions import Revisions
+from meshkit.deploy.helm_revisions import Revisions
+from meshkit.deploy.release_losses import is_kept
 
 WITH_DATA = ("PersistentVolumeClaim", "Secret")
 

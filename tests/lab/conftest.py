@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab.release_site import GOOD, PATH, Site, serving
-from meshkit.lab import downloads, transfer
+from meshkit.lab import downloads
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def site(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cache: Path) -> Iterat
         monkeypatch.setenv("SSL_CERT_FILE", str(trusted))
         monkeypatch.setenv("no_proxy", "localhost")
         monkeypatch.setenv("MESHKIT_TOOLS_MIRROR", f"https://localhost:{mirror.port}/")
-        monkeypatch.setattr(transfer, "PAUSE_S", 0)
+        monkeypatch.setattr(downloads, "PAUSE_S", 0)
         monkeypatch.setattr(downloads, "RESPONSE_S", 600)  # a busy machine responds late
         monkeypatch.setattr(downloads, "INTERVAL_S", 0.01)
         yield mirror

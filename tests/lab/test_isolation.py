@@ -69,8 +69,8 @@ def test_mounts_are_visible_only_to_containerd_and_kubelet(machine: Machine, tmp
     volume, container = tmp_path / "volume", tmp_path / "container"
     volume.mkdir()
     container.mkdir()
-    containerd = machine.start(isolation.containerd([], tmp_path / "run"))
-    kubelet = machine.start(isolation.kubelet([], containerd, tmp_path / "settings"))
+    containerd = machine.start(isolation.isolate_containerd([], tmp_path / "run"))
+    kubelet = machine.start(isolation.isolate_kubelet([], containerd, tmp_path / "settings"))
     machine.run(["mount", "-t", "tmpfs", "volume", volume], kubelet)
     machine.run(["mount", "-t", "tmpfs", "container", container], containerd)
     for pid in (containerd, kubelet):
@@ -82,8 +82,8 @@ def test_mounts_are_visible_only_to_containerd_and_kubelet(machine: Machine, tmp
 def test_only_kubelet_sees_its_settings(machine: Machine, tmp_path: Path) -> None:
     """The kubelet reads the kernel settings that it requires. Its changes don't affect the real settings."""
     before = machine.run(["cat", *SETTINGS])
-    containerd = machine.start(isolation.containerd([], tmp_path / "run"))
-    kubelet = machine.start(isolation.kubelet([], containerd, tmp_path / "settings"))
+    containerd = machine.start(isolation.isolate_containerd([], tmp_path / "run"))
+    kubelet = machine.start(isolation.isolate_kubelet([], containerd, tmp_path / "settings"))
     wanted = [str(value) for value in isolation.KERNEL_SETTINGS.values()]
     assert machine.run(["cat", *SETTINGS], kubelet).split() == wanted
     machine.run(["sh", "-c", 'for file in "$@"; do echo 7 > "$file"; done', "sh", *SETTINGS], kubelet)
@@ -92,8 +92,8 @@ def test_only_kubelet_sees_its_settings(machine: Machine, tmp_path: Path) -> Non
 
 def test_covered_folders_contain_files_of_node(machine: Machine, tmp_path: Path, folder: Path) -> None:
     (folder / "machine").touch()
-    containerd = machine.start(isolation.containerd([], tmp_path / "run"))
-    kubelet = machine.start(isolation.kubelet([], containerd, tmp_path / "settings"))
+    containerd = machine.start(isolation.isolate_containerd([], tmp_path / "run"))
+    kubelet = machine.start(isolation.isolate_kubelet([], containerd, tmp_path / "settings"))
     machine.run(["touch", folder / "node"], containerd)
     assert machine.run(["ls", folder], kubelet) == "node\n"
     assert machine.run(["ls", folder]) == "machine\n"

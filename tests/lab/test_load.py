@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
-from meshkit.lab import cluster, cluster_registry, containerd, lab, locks, preflight
+from meshkit.lab import cluster_registry, containerd, lab, lab_cluster, lab_preflight
 from meshkit.lab.topology import Cluster
 
 AKS, EKS = Cluster("aks", 1), Cluster("eks", 2)
@@ -43,10 +43,10 @@ def containerds(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Containerds:
     """Return the fake containerd of two running clusters."""
     made = Containerds()
     monkeypatch.setattr(containerd, "run", made.run)
-    monkeypatch.setattr(cluster, "is_running", lambda _: True)
+    monkeypatch.setattr(lab_cluster, "is_running", lambda _: True)
     monkeypatch.setattr(cluster_registry, "list_clusters", lambda: (AKS, EKS))
-    monkeypatch.setattr(preflight, "require_root", lambda: None)
-    monkeypatch.setattr(locks, "LOCK", tmp_path / "lock")
+    monkeypatch.setattr(lab_preflight, "require_root", lambda: None)
+    monkeypatch.setattr(cluster_registry, "LOCK", tmp_path / "lock")
     return made
 
 
@@ -93,7 +93,7 @@ def test_stopped_cluster_is_reported_before_import(
     containerds: Containerds, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The hint contains a command that starts the cluster."""
-    monkeypatch.setattr(cluster, "is_running", lambda n: n is AKS)
+    monkeypatch.setattr(lab_cluster, "is_running", lambda n: n is AKS)
     with pytest.raises(MeshkitError, match="eks: can't import images: the cluster is not running") as raised:
         lab.load([file])
     assert raised.value.hint == "start the cluster: meshkit lab up eks"

@@ -12,12 +12,12 @@ import pytest
 
 from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
-from meshkit.lab import mounts
+from meshkit.lab import isolation
 
 pytestmark = needs_linux("mounts")
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
-DELETE = "import sys; from pathlib import Path; from meshkit.lab import mounts; mounts.delete(Path(sys.argv[1]))"
+DELETE = "import sys, pathlib; from meshkit.lab import isolation; isolation.delete_folder(pathlib.Path(sys.argv[1]))"
 
 
 @pytest.fixture
@@ -77,9 +77,9 @@ def test_delete_ignores_mounts_in_other_folders(tmp_path: Path, data: Path) -> N
 
 def test_error_lists_all_mounts_with_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The command in the hint unmounts inner folders first."""
-    monkeypatch.setattr(mounts, "below", lambda _: ("/lab/a b/c", "/lab/a b"))
+    monkeypatch.setattr(isolation, "list_mounts", lambda _: ("/lab/a b/c", "/lab/a b"))
     with pytest.raises(MeshkitError, match=r"/lab/a b/c and /lab/a b$") as raised:
-        mounts.delete(tmp_path)
+        isolation.delete_folder(tmp_path)
     assert raised.value.hint.endswith("umount '/lab/a b/c' '/lab/a b'")
     assert tmp_path.exists()
 
@@ -93,13 +93,13 @@ def test_delete_does_not_follow_symbolic_links(tmp_path: Path, data: Path) -> No
     folder.mkdir()
     (folder / "inside").symlink_to(data.parent)
     link.symlink_to(data.parent)
-    mounts.delete(folder)
+    isolation.delete_folder(folder)
     assert not folder.exists()
     with pytest.raises(MeshkitError, match="symbolic link"):
-        mounts.delete(link)
+        isolation.delete_folder(link)
     assert data.exists()
 
 
 def test_delete_accepts_missing_folder(tmp_path: Path) -> None:
     # An earlier run may already have deleted the folder.
-    mounts.delete(tmp_path / "missing")
+    isolation.delete_folder(tmp_path / "missing")

@@ -16,8 +16,8 @@ from lab.release_site import GOOD, HOST, Site
 from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Event, Note
-from meshkit.lab import downloads, preflight, toolchain
-from meshkit.lab.command import run
+from meshkit.lab import downloads, lab_preflight, toolchain
+from meshkit.lab.lab_processes import run
 
 LAB = toolchain.LAB
 CONSUL = toolchain.CONSUL
@@ -68,7 +68,7 @@ def test_versions_in_go_mod_match_linker_flags() -> None:
 def test_releases_have_versions_of_go_mod() -> None:
     """Each tool has a release for each supported architecture."""
     rows = [line.split() for line in downloads.RELEASES.read_text().splitlines()[1:]]
-    assert sorted((name, machine) for name, machine, _, _ in rows) == sorted(product(TOOLS, preflight.MACHINES))
+    assert sorted((name, machine) for name, machine, _, _ in rows) == sorted(product(TOOLS, lab_preflight.MACHINES))
     modules = {
         "etcd": "go.etcd.io/etcd/server/v3",
         "coredns": "github.com/coredns/coredns",

@@ -1,4 +1,4 @@
-"""Test the names, addresses and folders of lab clusters."""
+"""Test the names, addresses and folders of lab clusters, and how commands find clusters, zones and nodes."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.lab import network
+from meshkit.lab import cluster_registry, lab, lab_network, topology, wan
 from meshkit.lab.topology import HOST_ADDRESS, MAX_CLUSTERS, Cluster, cache_folder, check_name, lab_folder
-from meshkit.lab.wan.packet import ROUTER
+from meshkit.lab.wan.ip_packets import ROUTER
 
 
 @pytest.mark.parametrize("name", ["a", "aks", "eks-2", "a" * 20])
@@ -55,7 +55,7 @@ def test_addresses_and_ranges_do_not_overlap() -> None:
 
 def test_interface_names_fit_limit() -> None:
     # On Linux, the name of a network interface can have 15 characters.
-    assert len(network.host_interface(Cluster("a" * 20, MAX_CLUSTERS))) <= 15
+    assert len(lab_network.host_interface(Cluster("a" * 20, MAX_CLUSTERS))) <= 15
 
 
 @pytest.mark.parametrize(
@@ -94,3 +94,61 @@ def test_lab_folder_has_no_symbolic_links(monkeypatch: pytest.MonkeyPatch, tmp_p
     for name in ("link", "parent/lab", str(tmp_path / "link")):
         monkeypatch.setenv("MESHKIT_LAB_DIR", name)
         assert lab_folder() == tmp_path / "disk" / "lab"
+
+
+CLUSTERS = (Cluster("aks", 1, node_count=4), Cluster("eks", 2, node_count=2), Cluster("gke", 3))
+
+
+@pytest.mark.parametrize(
+    ("name", "nodes"),
+    [("aks-2", ["aks-2"]), ("aks-a", ["aks-1", "aks-4"]), ("eks", ["eks-1", "eks-2"]), ("gke", ["gke"])],
+)
+def test_place_contains_its_nodes(name, nodes):
+    assert [node.name for node in topology.find_place(name, CLUSTERS).nodes] == nodes
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("eks-c", "eks has no node or zone 'eks-c', only eks-a, eks-b, eks-1, eks-2"),
+        ("aks-0", "aks has no node or zone 'aks-0'"),
+        ("gke-1", "the lab has no cluster, zone or node 'gke-1'"),
+        ("b", "the lab has no cluster, zone or node 'b'"),
+    ],
+)
+def test_unknown_place_is_refused(name, message):
+    with pytest.raises(UsageError, match=message) as raised:
+        topology.find_place(name, CLUSTERS)
+
+    assert raised.value.hint.endswith("meshkit lab status")
+
+
+@pytest.mark.parametrize(
+    ("a", "b", "message"),
+    [
+        ("aks", None, "needs a second end"),
+        ("aks-1", "aks-1", "two different ends"),
+        ("aks-1", "eks-a", "load balancers are between their clusters"),
+        ("aks-a", "aks-4", "the node is in the zone"),
+    ],
+)
+def test_impossible_link_is_refused(a, b, message):
+    with pytest.raises(UsageError, match=message):
+        topology.check_link(topology.find_place(a, CLUSTERS), b and topology.find_place(b, CLUSTERS))
+
+
+@pytest.mark.parametrize(
+    ("cut", "ends", "expected"),
+    [
+        (("eks", "aks-2"), ("aks-2", "*"), [("aks-2", "eks")]),
+        (("aks-2", "eks"), ("aks", "eks"), [("aks-2", "eks")]),
+        (("*", "aks-b"), ("aks-2", "eks"), [("aks-b", "*")]),
+        (("aks-2", "eks"), ("aks-1", "eks"), []),
+        (("aks-2", "eks"), ("eks", "aks-2"), []),
+    ],
+)
+def test_other_cuts_between_the_same_nodes_are_listed(monkeypatch, cut, ends, expected):
+    monkeypatch.setattr(wan, "links", lambda: {cut: wan.Link(cut=True), ("aks", "gke"): wan.Link()})
+    monkeypatch.setattr(cluster_registry, "list_clusters", lambda: CLUSTERS)
+
+    assert lab.list_other_cuts(*ends) == expected

@@ -89,7 +89,7 @@ def test_setup_of_tools_needs_no_lab(checkout: Path, option: str, tools: str) ->
     calls = (checkout / "calls").read_text()
     assert calls.count("pip install") == 3
     assert f"meshkit.lab.toolchain{tools}\n" in calls
-    assert "meshkit.lab.preflight" not in calls
+    assert "meshkit.lab.lab_preflight" not in calls
     assert option == "--tests" or "meshkit.lab.packages" not in calls
 
 

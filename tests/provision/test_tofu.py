@@ -9,7 +9,7 @@ import pytest
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import ignore
 from meshkit.clusters.backends.clock import CancelledRunError, SystemClock
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.provision import tofu
 
 

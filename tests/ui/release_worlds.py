@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.deploy.records import Entry, Outcome, Record
-from meshkit.deploy.release_status import Sighting
+from meshkit.deploy.release_records import Entry, Outcome, Record, Sighting
 from meshkit.ui.world import Part, World
 
 

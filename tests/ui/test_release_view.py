@@ -15,8 +15,8 @@ from meshkit.base.kubernetes import create_namespace
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.deploy import records
-from meshkit.lab.waiting import wait_until
+from meshkit.deploy import release_records
+from meshkit.lab.lab_processes import wait_until
 from meshkit.ui import live_pages
 from meshkit.ui.live_overview import as_json, create_overview
 from meshkit.ui.views.release_view import releases
@@ -27,7 +27,7 @@ from ui.worlds import Clock, create_world
 def test_team_sees_its_releases_without_a_federation_or_agents(monkeypatch: pytest.MonkeyPatch) -> None:
     kube = replace_backends(monkeypatch).clusters["aks"]
     kube.create(create_namespace("shop"))
-    records.write(kube, create_record("2.0.0", "done"))
+    release_records.write(kube, create_record("2.0.0", "done"))
     list_any = kube.list
 
     def list_own(kind: str, namespace: str = "", **options: Any) -> Sequence[Manifest]:

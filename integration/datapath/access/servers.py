@@ -15,7 +15,7 @@ from ports import reserve_port
 
 from meshkit.base.pod.log import StatusError
 from meshkit.lab import toolchain
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority
 

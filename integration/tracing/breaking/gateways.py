@@ -13,7 +13,7 @@ from tracing.breaking.breakage import breakage
 from tracing.processes import envoy_of, frozen
 from tracing.world import World
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 
 PUBLIC_SERVICE = "meshkit-mesh-gateway"
 # While earlier tests stop gateways, Consul doubles the pause between its attempts to share addresses, up to 256 s.

@@ -11,8 +11,8 @@ from tracing.workload import SIDECAR_PORT
 from tracing.world import World
 
 from meshkit.lab import wan
-from meshkit.lab.command import run
-from meshkit.lab.network import NAMESPACES
+from meshkit.lab.lab_network import NAMESPACES
+from meshkit.lab.lab_processes import run
 from meshkit.lab.topology import Cluster
 
 

@@ -14,7 +14,7 @@ from meshkit.base.events import Observer
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import deletion_plans
-from meshkit.lab import cluster_registry, kubeconfig, lab
+from meshkit.lab import cluster_registry, lab, own_contexts
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.consul.consul_names import MESH_SELECTOR, probe_service
 from meshkit.mesh.federation import mesh_request, user_intentions
@@ -56,7 +56,7 @@ def _check_clusters(names: Sequence[str]) -> None:
                 f"the demo already runs in the cluster {node.name}", hint="remove the demo first: meshkit demo --down"
             )
     for name in names:
-        kubeconfig.check_conflict(name, hint=others)
+        own_contexts.check_conflict(name, hint=others)
 
 
 def _describe(names: Sequence[str]) -> mesh_file.MeshFile:

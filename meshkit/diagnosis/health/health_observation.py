@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
-from meshkit.deploy.outcomes import ReleaseStatus
+from meshkit.deploy.release_outcomes import ReleaseStatus
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.checks.access_checks import TestedState

@@ -21,8 +21,8 @@ from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.clusters.session import AnySession
 from meshkit.clusters.wrappers import shared_reads
-from meshkit.deploy import release_status
-from meshkit.deploy.release_status import Sighting
+from meshkit.deploy import release_records
+from meshkit.deploy.release_records import Sighting
 from meshkit.diagnosis.health import path_results
 from meshkit.diagnosis.health.health_observation import Observation, Unreadable
 from meshkit.diagnosis.health.path_results import AgentResults
@@ -136,7 +136,7 @@ def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Obser
         **vars(state),
         schedules={name: each.schedule for name, each in workloads.items() if each.schedule},
         node_schedules={name: each.node_schedule for name, each in workloads.items() if each.node_schedule},
-        releases=release_status.summarize(releases),
+        releases=release_records.summarize(releases),
     )
 
 
@@ -165,11 +165,11 @@ def read_releases(session: AnySession, cluster: Cluster) -> list[Sighting]:
     """Return a cluster's releases. A user of plain clusters may have rights to only one namespace."""
     kube = session.kube[cluster.name]
     try:
-        return release_status.read_sightings(kube)
+        return release_records.read_sightings(kube)
     except ForbiddenError:
         if not isinstance(cluster, PlainCluster):  # Consul's namespace has no releases
             raise
-        return release_status.read_sightings(kube, cluster.namespace)
+        return release_records.read_sightings(kube, cluster.namespace)
 
 
 def has_schedule(session: AnySession, cluster: Cluster) -> bool:

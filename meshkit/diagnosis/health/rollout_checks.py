@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.deploy.outcomes import RUNNING
+from meshkit.deploy.release_outcomes import RUNNING
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.mesh.checks.health_check import Check
 

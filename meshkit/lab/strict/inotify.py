@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from meshkit.base.kubernetes import Manifest, get_value
-from meshkit.lab import cluster_registry, watch
+from meshkit.lab import cluster_registry, lab_api
 
 USUAL_LIMIT = 128
 """The kernel's default: https://github.com/torvalds/linux/blob/master/fs/notify/inotify/inotify_user.c"""
@@ -44,7 +44,7 @@ def main(arguments: Sequence[str]) -> None:
             if holder := hold_surplus(uid):
                 holders[uid] = holder
 
-    watch.follow(cluster_registry.find(arguments[0]), "/api/v1/pods", limit)
+    lab_api.follow(cluster_registry.find(arguments[0]), "/api/v1/pods", limit)
 
 
 def list_users(pods: Sequence[Manifest]) -> set[int]:

@@ -11,10 +11,10 @@ import struct
 import threading
 from contextlib import suppress
 
-from meshkit.lab import api
+from meshkit.lab import lab_api
 from meshkit.lab.topology import HOST_ADDRESS, Cluster
 from meshkit.lab.traffic.nftables import Chains
-from meshkit.lab.traffic.settings import DIRECT, ApiPath
+from meshkit.lab.traffic.traffic_settings import DIRECT, ApiPath
 
 PORT = 16443
 CHUNK_BYTES = 64 * 1024
@@ -30,14 +30,14 @@ def create_chains(path: ApiPath) -> Chains:
     """Return the rule that sends this machine's new connections to the relay."""
     if path == DIRECT:
         return {}
-    from_user = f"ip saddr {HOST_ADDRESS} ip dscp != {api.OWN_DSCP}"
-    return {"nat_prerouting": [f"{from_user} tcp dport {api.PORT} redirect to :{PORT}"]}
+    from_user = f"ip saddr {HOST_ADDRESS} ip dscp != {lab_api.OWN_DSCP}"
+    return {"nat_prerouting": [f"{from_user} tcp dport {lab_api.PORT} redirect to :{PORT}"]}
 
 
 def start_relay(cluster: Cluster) -> Relay:
     """Start a relay to a cluster's API server, in a thread that lasts as long as this process."""
     listener = socket.create_server((cluster.address, PORT), backlog=BACKLOG)
-    relay = Relay((cluster.address, api.PORT))
+    relay = Relay((cluster.address, lab_api.PORT))
     threading.Thread(target=asyncio.run, args=(relay.serve(listener),), daemon=True).start()
     return relay
 

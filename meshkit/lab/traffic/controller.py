@@ -15,22 +15,11 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest
-from meshkit.lab import cluster_registry, configs, isolation, node, watch
-from meshkit.lab.strict import restrictions
+from meshkit.lab import cluster_registry, component_configs, isolation, lab_api, lab_node
+from meshkit.lab.strict import strict_restrictions
 from meshkit.lab.topology import Cluster, Node
-from meshkit.lab.traffic import (
-    api_path,
-    dns_redirects,
-    firewall,
-    nat,
-    nftables,
-    node_targets,
-    pods,
-    policies,
-    routed_pods,
-    settings,
-)
-from meshkit.lab.traffic.load_balancer import LoadBalancers
+from meshkit.lab.traffic import api_path, cloud_rules, lab_load_balancers, nftables, policy_rules, traffic_settings
+from meshkit.lab.traffic.lab_load_balancers import LoadBalancers
 
 RESOURCES = {
     "services": "/api/v1/services",
@@ -49,7 +38,7 @@ log = logging.getLogger("traffic")
 class LocalState:
     """What the controller reads from files: the settings, each started node with its boot ID, and the sandboxes."""
 
-    settings: settings.Settings
+    settings: traffic_settings.Settings
     boots: Mapping[Node, str]
     addresses: Mapping[str, str]
 
@@ -62,8 +51,8 @@ class Controller:
         self._objects: dict[str, Sequence[Manifest]] = {}
         self._changed = threading.Event()
         self._balancers = LoadBalancers()
-        self._health = node_targets.HealthChecks(self._changed.set)
-        self._sandboxes: dict[str, pods.Sandboxes] = {}
+        self._health = lab_load_balancers.HealthChecks(self._changed.set)
+        self._sandboxes: dict[str, policy_rules.Sandboxes] = {}
         self._relay: api_path.Relay | None = None
         self._state: LocalState | None = None
         self._scripts: dict[tuple[Cluster | Node, str], str] = {}
@@ -72,14 +61,14 @@ class Controller:
         """Watch the cluster and update the rules until the process is killed."""
         for name, path in RESOURCES.items():
             arguments = (self._cluster, path, partial(self._store, name))
-            threading.Thread(target=watch.follow, args=arguments, daemon=True).start()
+            threading.Thread(target=lab_api.follow, args=arguments, daemon=True).start()
         while True:
             self._changed.wait(POLL_S)
             try:
                 self._update()
             except MeshkitError as error:
                 log.info("%s\n%s", error.message, error.detail)
-                time.sleep(watch.RETRY_S)
+                time.sleep(lab_api.RETRY_S)
                 self._changed.set()
 
     def _store(self, name: str, items: Sequence[Manifest]) -> None:
@@ -97,13 +86,13 @@ class Controller:
         if has_changed or state != self._state or self._balancers.is_waiting:
             self._load_rules(state)
         if self._state is None or state.settings != self._state.settings:
-            routed_pods.set_routes(state.settings)
-            settings.write(settings.active_file(self._cluster), state.settings)
+            cloud_rules.set_routes(state.settings)
+            traffic_settings.write(traffic_settings.active_file(self._cluster), state.settings)
             log.info("applied %s", state.settings)
         self._state = state
 
-    def _configure_relay(self, path: settings.ApiPath) -> None:
-        if self._relay is None and path != settings.DIRECT:
+    def _configure_relay(self, path: traffic_settings.ApiPath) -> None:
+        if self._relay is None and path != traffic_settings.DIRECT:
             self._relay = api_path.start_relay(self._cluster)
         if self._relay:
             self._relay.path = path
@@ -112,37 +101,37 @@ class Controller:
         cluster = self._cluster
         if cluster.has_zones:
             cluster = cluster_registry.find(cluster.name)  # the user can add nodes
-        boots = {each: node.read_boot_id(each) for each in cluster.nodes}
+        boots = {each: lab_node.read_boot_id(each) for each in cluster.nodes}
         started = {each: boot for each, boot in boots.items() if boot or not cluster.has_zones}
         addresses: dict[str, str] = {}
         for each in started:
             if each.name not in self._sandboxes:
-                cni = isolation.replacement(configs.runtime_folder(each), "/var/lib/cni")
-                self._sandboxes[each.name] = pods.Sandboxes(cni / "results")
+                cni = isolation.get_replacement(component_configs.runtime_folder(each), "/var/lib/cni")
+                self._sandboxes[each.name] = policy_rules.Sandboxes(cni / "results")
             addresses |= self._sandboxes[each.name].read()
-        return LocalState(settings.read(settings.desired_file(cluster)), started, addresses)
+        return LocalState(traffic_settings.read(traffic_settings.desired_file(cluster)), started, addresses)
 
     def _load_rules(self, state: LocalState) -> None:
         objects = self._objects
         namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in objects["namespaces"]}
-        running = pods.find_pods(objects["pods"], state.addresses)
-        port_limit = restrictions.get_port_limit() if state.settings.strict else None
-        view = policies.Cluster(objects["policies"], running, namespaces, port_limit)
+        running = policy_rules.find_pods(objects["pods"], state.addresses)
+        port_limit = strict_restrictions.get_port_limit() if state.settings.strict else None
+        view = policy_rules.Cluster(objects["policies"], running, namespaces, port_limit)
         cluster_tables = {
-            "firewall": firewall.create_cluster_chains(self._cluster, state.settings),
-            "routed_pods": routed_pods.create_chains(self._cluster, state.settings),
+            "firewall": cloud_rules.create_api_firewall(self._cluster, state.settings),
+            "routed_pods": cloud_rules.create_pod_routing(self._cluster, state.settings),
             "api_path": api_path.create_chains(state.settings.api_path),
             "load_balancers": self._create_balancer_chains(state),
         }
         wanted: dict[tuple[Cluster | Node, str], Mapping[str, nftables.Chains]] = {(self._cluster, ""): cluster_tables}
         for each, boot in state.boots.items():
-            if not node.is_stopped(each):
+            if not lab_node.is_stopped(each):
                 wanted[each, boot] = {
-                    "policies": policies.create_chains(each, view),
-                    "pod_firewall": firewall.create_node_chains(each, state.settings, view.pods),
-                    "dns_cache": dns_redirects.create_chains(self._cluster, state.settings),
-                    "masquerade": routed_pods.create_node_chains(each, state.settings),
-                    nat.TABLE: nat.create_chains(each, state.settings),
+                    "policies": policy_rules.create_chains(each, view),
+                    "pod_firewall": cloud_rules.create_pod_firewall(each, state.settings, view.pods),
+                    "dns_cache": cloud_rules.create_dns_redirects(self._cluster, state.settings),
+                    "masquerade": cloud_rules.create_masquerading(each, state.settings),
+                    cloud_rules.NAT_TABLE: cloud_rules.create_nat(each, state.settings),
                 }
         for (place, boot), tables in wanted.items():
             script = "".join(nftables.format_table(name, chains) for name, chains in tables.items())
@@ -157,8 +146,8 @@ class Controller:
         if not self._cluster.has_zones:
             return pod_targets
         nodes = list(state.boots)
-        passing = self._health.update(node_targets.list_checks(nodes, services))
-        return pod_targets if delay_s else node_targets.create_chains(nodes, services, passing)
+        passing = self._health.update(lab_load_balancers.list_checks(nodes, services))
+        return pod_targets if delay_s else lab_load_balancers.create_node_target_chains(nodes, services, passing)
 
 
 if __name__ == "__main__":

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from meshkit.lab import network
-from meshkit.lab.command import run
+from meshkit.lab import lab_network
+from meshkit.lab.lab_processes import run
 from meshkit.lab.topology import Cluster, Node
 
 Chains = Mapping[str, Sequence[str]]
@@ -45,4 +45,4 @@ def format_table(name: str, chains: Chains) -> str:
 
 def load(place: Cluster | Node, script: str) -> None:
     """Run a script in the network namespace of a cluster or node. Linux applies the whole script, or nothing."""
-    run(*network.enter(place), "nft", "--file", "-", text=script)
+    run(*lab_network.enter(place), "nft", "--file", "-", text=script)

@@ -4,8 +4,8 @@ A process forwards packets between tun devices, one in each cluster's network na
 kernels that lack netem.
 """
 
-from meshkit.lab.wan.control import cut, get_name, heal, is_outdated, is_running, links, set_link, start, stop
-from meshkit.lab.wan.link import Link, LinkChange, parse_delay, parse_loss, parse_mtu, parse_rate
+from meshkit.lab.wan.wan_control import cut, get_name, heal, is_outdated, is_running, links, set_link, start, stop
+from meshkit.lab.wan.wan_links import Link, LinkChange, parse_delay, parse_loss, parse_mtu, parse_rate
 
 __all__ = [
     "Link",

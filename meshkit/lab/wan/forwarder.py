@@ -1,6 +1,10 @@
 """Forward packets between lab clusters and nodes, with the properties of each link.
 
-``control.py`` connects clusters and changes links with requests over a Unix socket. Each request is one line of JSON.
+One process reads the tun devices of all clusters, and acts as the router between them. ``wan_control.py`` connects
+clusters and changes links with requests over a Unix socket. Each request is one line of JSON.
+
+Packets inside a cluster normally stay in the kernel. While a link of a node or its zone has other properties than the
+defaults, all packets of that node take a detour through this process.
 """
 
 from __future__ import annotations
@@ -13,24 +17,84 @@ import select
 import socket
 import sys
 import time
-from collections.abc import Callable, Sequence
-from dataclasses import asdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
 from functools import partial
+from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
-from meshkit.lab import places
-from meshkit.lab.topology import Cluster, Node
-from meshkit.lab.wan import devices, node_links
-from meshkit.lab.wan import packet as ip
-from meshkit.lab.wan.devices import Tun
-from meshkit.lab.wan.link import Link, LinkChange
-from meshkit.lab.wan.node_links import Pair
-from meshkit.lab.wan.schedule import Direction, PacketQueue
+from meshkit.lab import topology
+from meshkit.lab.topology import EVERYTHING, Cluster, Node, Place
+from meshkit.lab.wan import ip_packets, tun_devices
+from meshkit.lab.wan.tun_devices import Tun
+from meshkit.lab.wan.wan_links import Direction, Link, LinkChange, PacketQueue
+
+Pair = tuple[str, str]
+Ranges = tuple[tuple[int, int], ...]
+"""Address ranges, each with its first and last address."""
+
+
+@dataclass(frozen=True)
+class Rule:
+    """A link as one of its nodes sees it. It applies to addresses in ``peers``, unless they are in ``own``."""
+
+    peers: Ranges
+    own: Ranges
+    outbound: Direction
+    inbound: Direction
+
+    def has_peer(self, address: int) -> bool:
+        """Return whether the link leads to an address."""
+        return _contains(self.peers, address) and not _contains(self.own, address)
+
+
+def create_rules(directions: Mapping[Pair, Direction], places: Mapping[str, Place]) -> dict[Node, list[Rule]]:
+    """Return the rules of each node that needs a detour, the most specific first. A link has rules at only one end."""
+
+    def rank(name: str) -> tuple[int, int, str]:
+        place = places.get(name)
+        return (2, 0, name) if place is None else (place.is_cluster, len(place.nodes), name)
+
+    rules: dict[Node, list[Rule]] = {}
+    for near, far in sorted(directions, key=lambda pair: (rank(pair[0]), rank(pair[1]))):
+        if rank(near) < rank(far) and not places[near].is_cluster:
+            peers = _parse_ranges(["0.0.0.0/0"]) if far == EVERYTHING else _get_ranges(places[far])
+            rule = Rule(
+                peers=peers,
+                own=_get_ranges(places[near]),
+                outbound=directions[near, far],
+                inbound=directions[far, near],
+            )
+            for node in places[near].nodes:
+                rules.setdefault(node, []).append(rule)
+    return rules
+
+
+def choose_direction(rules: Sequence[Rule], peer: bytes, *, is_outbound: bool) -> Direction | None:
+    """Return the link for a packet to or from ``peer``: a cut link if there is one, else the most specific link."""
+    address = int.from_bytes(peer)
+    found = [rule.outbound if is_outbound else rule.inbound for rule in rules if rule.has_peer(address)]
+    return next((direction for direction in found if direction.link.cut), found[0] if found else None)
+
+
+def _get_ranges(place: Place) -> Ranges:
+    if place.is_cluster:
+        return _parse_ranges([place.cluster.node_cidr, place.cluster.pod_cidr])
+    return _parse_ranges(cidr for node in place.nodes for cidr in (node.address, node.pod_cidr))
+
+
+def _parse_ranges(cidrs: Iterable[str]) -> Ranges:
+    return tuple((int(network[0]), int(network[-1])) for network in map(IPv4Network, cidrs))
+
+
+def _contains(ranges: Ranges, address: int) -> bool:
+    return any(first <= address <= last for first, last in ranges)
+
 
 PROTOCOL = 2
-"""Version of the requests. ``control.py`` replaces a process that an older meshkit started."""
+"""Version of the requests. ``wan_control.py`` replaces a process that an older meshkit started."""
 
 BATCH = 64
 """Maximum number of packets to read from one device before reading from the next device."""
@@ -44,7 +108,7 @@ class Forwarder:
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "links.json"
-        self._places: dict[str, places.Place] = {}
+        self._places: dict[str, topology.Place] = {}
         self._tuns: dict[str, Tun] = {}
         self._detours: dict[Node, tuple[Tun, Tun]] = {}
         self._readers: dict[int, tuple[Tun, Callable[[bytes], None]]] = {}
@@ -53,7 +117,7 @@ class Forwarder:
         self._schedule = PacketQueue()
 
     def handle(self, request: dict[str, Any]) -> object:
-        """Handle a request from ``control.py``. Return all links with their properties."""
+        """Handle a request from ``wan_control.py``. Return all links with their properties."""
         if "clusters" in request:
             clusters = [Cluster(**fields) for fields in request["clusters"]]
             errors = self._connect(clusters, Link(**request["default"]))
@@ -85,30 +149,30 @@ class Forwarder:
             packet = tun.read()
             if not packet:
                 return
-            if ip.is_ipv4(packet):
+            if ip_packets.is_ipv4(packet):
                 forward(packet)
 
     def _route(self, name: str, packet: bytes) -> None:
         """Forward a packet to the cluster that owns its destination address. Drop packets with a forged source."""
-        if self._find_owner(ip.source(packet)) != name:
+        if self._find_owner(ip_packets.source(packet)) != name:
             return
-        target = self._find_owner(ip.destination(packet))
+        target = self._find_owner(ip_packets.destination(packet))
         direction = self._directions.get((name, target or ""))
         if target is None or direction is None:
             return
-        forwarded = ip.decrement_ttl(packet)
+        forwarded = ip_packets.decrement_ttl(packet)
         if forwarded is None:
-            self._reply(self._tuns[name], direction, ip.time_exceeded(packet))
+            self._reply(self._tuns[name], direction, ip_packets.time_exceeded(packet))
         elif len(packet) > direction.link.mtu:
             self._drop_large(self._tuns[name], direction, packet)
         else:
             self._schedule.add(direction, forwarded, self._tuns[target].fd, time.monotonic())
 
-    def _pass(self, node: Node, rules: Sequence[node_links.Rule], packet: bytes, *, is_outbound: bool) -> None:
+    def _pass(self, node: Node, rules: Sequence[Rule], packet: bytes, *, is_outbound: bool) -> None:
         """Forward a packet to the other end of a node's detour."""
         source, target = self._detours[node] if is_outbound else reversed(self._detours[node])
-        peer = ip.destination(packet) if is_outbound else ip.source(packet)
-        direction = node_links.choose(rules, peer, is_outbound=is_outbound)
+        peer = ip_packets.destination(packet) if is_outbound else ip_packets.source(packet)
+        direction = choose_direction(rules, peer, is_outbound=is_outbound)
         if direction is None:
             target.write(packet)
         elif len(packet) > direction.link.mtu:
@@ -123,7 +187,7 @@ class Forwarder:
         """Drop a packet that exceeds the link's MTU. Notify the sender, unless the link is an MTU black hole."""
         # Most networks between clouds don't fragment packets, even if DF is not set.
         if not direction.link.mtu_blackhole:
-            self._reply(tun, direction, ip.fragmentation_needed(packet, direction.link.mtu))
+            self._reply(tun, direction, ip_packets.fragmentation_needed(packet, direction.link.mtu))
 
     def _reply(self, tun: Tun, direction: Direction, packet: bytes | None) -> None:
         """Send an ICMP error without delay. Do nothing if ``packet`` is None or the link is cut."""
@@ -139,11 +203,11 @@ class Forwarder:
         for name, tun in list(self._tuns.items()):
             if name not in wanted or wanted[name].index != self._places[name].cluster.index or not tun.is_alive():
                 self._tuns.pop(name).close()
-        self._places = {place.name: place for place in places.list_places(clusters)}
+        self._places = {place.name: place for place in topology.list_places(clusters)}
         errors = {}
         for name in wanted.keys() - self._tuns.keys():
             try:
-                self._tuns[name] = devices.open_cluster(wanted[name])
+                self._tuns[name] = tun_devices.open_cluster(wanted[name])
             except MeshkitError as error:
                 errors[name] = MeshkitError(
                     f"can't connect {name} to the emulated WAN: {error}",
@@ -172,18 +236,18 @@ class Forwarder:
         self._save()
 
     def _has_ends(self, pair: Pair) -> bool:
-        return pair[0] != pair[1] and all(name in self._places or name == places.EVERYTHING for name in pair)
+        return pair[0] != pair[1] and all(name in self._places or name == topology.EVERYTHING for name in pair)
 
     def _update_readers(self) -> None:
         """Give each node with changed links a detour, remove all other detours, and read from all devices."""
-        rules = node_links.create_rules(self._directions, self._places)
+        rules = create_rules(self._directions, self._places)
         for node, ends in list(self._detours.items()):
             if node not in rules or not all(end.is_alive() for end in ends):
                 for end in self._detours.pop(node):
                     end.close()
         for node in rules.keys() - self._detours.keys():
             try:
-                self._detours[node] = devices.open_node(node)
+                self._detours[node] = tun_devices.open_node(node)
             except MeshkitError as error:  # the node gets its detour when it starts
                 sys.stderr.write(f"can't connect {node.name}: {error}\n{error.detail}\n")
         self._readers = {tun.fd: (tun, partial(self._route, name)) for name, tun in self._tuns.items()}

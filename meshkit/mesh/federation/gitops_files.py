@@ -26,7 +26,7 @@ from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedDatacenter, RenderedRelease, Repository
 from meshkit.mesh.pki.secret_types import REDACTED
-from meshkit.provision.configuration import escape_template
+from meshkit.provision.tofu_configuration import escape_template
 
 FileFormat = Literal["values", "manifests", "argocd", "flux", "terraform"]
 SECRETS_FILE = "SECRETS.md"

@@ -17,8 +17,8 @@ from meshkit.base.model.exposure import EVERYONE, Exposure
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import rendered_objects
-from meshkit.deploy.release import Expose
-from meshkit.deploy.target import Target
+from meshkit.deploy.app_yaml import Expose
+from meshkit.deploy.release_plans import Target
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.planning.exposure_objects import is_own
 from meshkit.services.expose.pod import proxy_names

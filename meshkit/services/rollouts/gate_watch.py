@@ -20,7 +20,7 @@ from meshkit.base.events import Finished, Progress, Started, TaskFailed
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.deploy.target import Plan
+from meshkit.deploy.release_plans import Plan
 from meshkit.deploy.traffic_control import GateError
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status

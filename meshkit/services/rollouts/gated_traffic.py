@@ -12,9 +12,9 @@ from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.concurrent_calls import call_each
+from meshkit.deploy.release_plans import Plan
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.routed_services import Routes
-from meshkit.deploy.run import Run
-from meshkit.deploy.target import Plan
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import desired_exposures, exposure_verification, proxy_admission, proxy_config
 from meshkit.services.rollouts import mesh_traffic, release_exposures, rollout_warnings

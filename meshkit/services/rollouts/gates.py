@@ -15,7 +15,7 @@ from collections.abc import Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from meshkit.base.model.exposure import ExposedPort
-from meshkit.deploy.strategy import Gate
+from meshkit.deploy.app_yaml import Gate
 from meshkit.services.expose.traffic_meter import Counts
 
 BOUND_DEVIATIONS = 1.6448536269514722

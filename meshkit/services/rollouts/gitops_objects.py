@@ -8,7 +8,7 @@ from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.deploy.release import Release
+from meshkit.deploy.app_yaml import Release
 from meshkit.mesh.federation import gitops_files
 from meshkit.mesh.federation.gitops_rendering import RenderedRelease, Repository
 from meshkit.probes.control.agent_names import PROBE_RELEASE

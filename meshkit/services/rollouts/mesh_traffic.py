@@ -17,10 +17,10 @@ from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import records, rendered_objects, routed_services
+from meshkit.deploy import release_records, rendered_objects, routed_services
+from meshkit.deploy.app_yaml import Strategy
+from meshkit.deploy.release_run import Run
 from meshkit.deploy.routed_services import Routes
-from meshkit.deploy.run import Run
-from meshkit.deploy.strategy import Strategy
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import desired_exposures
@@ -57,7 +57,7 @@ class MeshTraffic(TrafficControl):
     def begin_rollback(self, run: Run, /) -> None:
         """Take the traffic from unverified clusters, or return it to the old clusters of blue/green."""
         self._wanted = {}
-        extent = records.find_newest(run.records.values()).extent
+        extent = release_records.find_newest(run.records.values()).extent
         if extent.standby:
             self._switch(extent.standby, [name for name in extent.clusters if name not in extent.standby])
         else:

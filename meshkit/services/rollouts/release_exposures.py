@@ -23,9 +23,9 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.deploy import rendered_objects, routed_services
-from meshkit.deploy.release import Expose, Release
+from meshkit.deploy.app_yaml import Expose, Release
+from meshkit.deploy.release_plans import Target
 from meshkit.deploy.routed_services import SUFFIX
-from meshkit.deploy.target import Target
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import desired_exposures, headless_members, proxy_ports, served_services
 from meshkit.services.expose.desired_exposures import FindTagged

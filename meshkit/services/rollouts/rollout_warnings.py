@@ -13,10 +13,10 @@ from meshkit.base.errors import UsageError
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_selected
 from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.deploy import release_checks, rendered_objects
-from meshkit.deploy.release import Expose, Release
+from meshkit.deploy import readiness, rendered_objects
+from meshkit.deploy.app_yaml import Expose, Release
+from meshkit.deploy.release_plans import Target
 from meshkit.deploy.routed_services import PODS_LABEL, SUFFIX
-from meshkit.deploy.target import Target
 from meshkit.services.expose.planning.service_specs import get_declared_protocol
 from meshkit.services.rollouts import caller_limits
 
@@ -27,7 +27,7 @@ def require_tests(release: Release, entry: Expose, exposure: Exposure, target: T
         return
     ports = rendered_objects.get_services(target.objects)[entry.service]["spec"]["ports"]
     accepted = {each["port"] for each in ports if get_declared_protocol(each) == "tcp"}
-    checked = [release_checks.find_port(check, target.objects, target.site.cluster.name) for check in release.checks]
+    checked = [readiness.find_checked_port(check, target.objects, target.site.cluster.name) for check in release.checks]
     accepted |= {each.port for each in checked if each.service == entry.service}
     for port in exposure.ports:
         if port.protocol == "tcp" and port.port not in accepted:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from meshkit.deploy.outcomes import RUNNING, ReleaseStatus
+from meshkit.deploy.release_outcomes import RUNNING, ReleaseStatus
 from meshkit.report.formatting import NOTHING, count
 from meshkit.report.html.markup import Content, Markup, bar, bullets, section, sign, table, tag
 from meshkit.ui.live_overview import UNKNOWN_RELEASE, Overview, Release

@@ -14,7 +14,7 @@ import meshkit
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.timed_http import TimedResponse
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from probes import responders
 from probes.pod import tls
 

@@ -18,7 +18,7 @@ from meshkit.clusters.backends.consul_client import ConsulClient
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.backends.kube_requests import has_content
 from meshkit.lab.traffic.api_path import Relay
-from meshkit.lab.traffic.settings import ApiPath
+from meshkit.lab.traffic.traffic_settings import ApiPath
 
 REF = Ref("ConfigMap", "one", "shop")
 NAMELESS = {"kind": "ConfigMap", "metadata": {"generateName": "one-", "namespace": "shop"}}

@@ -27,7 +27,7 @@ from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.connectivity import scratch_namespace
 from meshkit.diagnosis.trace.plain.collect import source_access
-from meshkit.lab import images as lab_images
+from meshkit.lab import lab_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.charts.official import network_test
 from meshkit.probes.node_control.node_agents import NodeAgents

@@ -16,7 +16,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Finished
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.mesh.federation import federation_lock, runner, shared_state, temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state_directory import State

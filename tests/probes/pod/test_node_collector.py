@@ -13,7 +13,7 @@ from bench.simulated_nodes import Network, break_node, create_nodes
 
 from linux_only import require_linux
 from meshkit.base.pod import pod_http, prometheus
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.mechanisms import dns
 from meshkit.probes.nodes import node_faults, node_plans
 from meshkit.probes.pod import node_agent, node_collector

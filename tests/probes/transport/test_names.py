@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.lab.waiting import wait_until
+from meshkit.lab.lab_processes import wait_until
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe

@@ -11,7 +11,7 @@ from fakes.exports import HTTP, SITE, STATE
 from meshkit.base.files.formats import ANNOTATION, NewerVersionError
 from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.lab import images
+from meshkit.lab import lab_images
 from meshkit.services.exports import export_objects
 from meshkit.services.exports.pod import controller_plans, export_documents, export_merge, import_writer, listener_ports
 from meshkit.services.exports.pod.export_documents import Entry, Listeners, Port, State
@@ -38,7 +38,7 @@ def test_program_needs_only_its_archive(tmp_path):
 
 
 def test_lab_has_image_of_dns_server():
-    assert images.EXPORTS_DNS.endswith(export_objects.COREDNS)
+    assert lab_images.EXPORTS_DNS.endswith(export_objects.COREDNS)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from meshkit.base.model.exposure import ExposedPort
-from meshkit.deploy.strategy import Gate
+from meshkit.deploy.app_yaml import Gate
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, WHOLE
 from meshkit.services.expose.traffic_meter import Counts

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.deploy.release import Release
+from meshkit.deploy.app_yaml import Release
 from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedRelease, Repository
 from meshkit.services.rollouts.gitops_objects import Releases, create_for_argocd, create_for_flux
 

@@ -26,8 +26,8 @@ from meshkit.mesh.federation.charts.chart_description import ChartDescription, r
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml import mesh_schema
 from meshkit.mesh.federation.mesh_yaml.mesh_schema import DatacenterSchema, FederationSchema
-from meshkit.provision import validation
-from meshkit.provision.spec import Backend, ClusterSpec
+from meshkit.provision import cluster_spec
+from meshkit.provision.cluster_spec import Backend, ClusterSpec
 
 MIN_CLUSTERS = 2
 DIGITS = "digits"
@@ -191,8 +191,8 @@ def _validate(
     about_chart = find_chart_problems(data, folder) if isinstance(data, Mapping) else ()
     problems = [*before, *problems, *about_chart, *_check_document(data, known, complete=not before)]
     if form:
-        problems += validation.check_clusters(form.federation, form.datacenters)
-        problems += validation.check_backend(form.state) if form.state else ()
+        problems += cluster_spec.check_clusters(form.federation, form.datacenters)
+        problems += cluster_spec.check_backend(form.state) if form.state else ()
     if problems or form is None:
         return None, problems
     federation = _create_federation(form, choose_chart(data, folder))

@@ -18,7 +18,7 @@ from meshkit.base.config.wording import format_value
 from meshkit.base.model.exposure import ExposeRequest, Jwt
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, GATEWAY_PORT
 from meshkit.base.redaction import shorten
-from meshkit.provision.spec import Backend, ClusterSpec
+from meshkit.provision.cluster_spec import Backend, ClusterSpec
 
 MAX_HOSTNAME_LENGTH = 253
 _HOSTNAME = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))+\.?")

@@ -1,4 +1,4 @@
-# Finds resources that an interrupted run didn't record. Only meshkit/provision/recovery.py uses this file.
+# Finds resources that an interrupted run didn't record. Only meshkit/provision/cloud_provider.py uses this file.
 # AWS chooses the IDs of some resources. A data source with the same address finds each of them.
 
 data "aws_vpc" "this" {

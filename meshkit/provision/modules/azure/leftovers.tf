@@ -1,4 +1,4 @@
-# Finds resources that an interrupted run didn't record. Only meshkit/provision/recovery.py uses this file.
+# Finds resources that an interrupted run didn't record. Only meshkit/provision/cloud_provider.py uses this file.
 
 locals {
   group_id    = "${data.azurerm_subscription.account.id}/resourceGroups/${var.name}"

@@ -11,8 +11,7 @@ import pytest
 
 from fakes.random_policies import APPS, PORTS, create_spec
 from meshkit.diagnosis.trace.plain.network_policies import NAMESPACE_LABEL, Flow, Party, create_allowing, decide
-from meshkit.lab.traffic import pods
-from meshkit.lab.traffic import policies as lab
+from meshkit.lab.traffic import policy_rules
 
 NAMESPACES = {"shop": {NAMESPACE_LABEL: "shop", "team": "a"}, "bank": {NAMESPACE_LABEL: "bank"}}
 
@@ -51,7 +50,9 @@ def test_evaluator_agrees_with_lab_and_fix_allows_only_its_flow(direction):
     random, addresses, fixes = Random(1), [each.address for each in PARTIES], 0
     for _ in range(150):
         policies = [policy(create_spec(random, addresses, [*NAMESPACES]), name) for name in ("shop", *NAMESPACES)]
-        found = lab.evaluate(lab.Cluster(policies, pods.find_pods([p.pod for p in PODS], {}), NAMESPACES), direction)
+        found = policy_rules.evaluate(
+            policy_rules.Cluster(policies, policy_rules.find_pods([p.pod for p in PODS], {}), NAMESPACES), direction
+        )
         denied = [flow for flow in FLOWS if not decide(policies, flow, direction).is_allowed]
         assert denied == [flow for flow in FLOWS if not lab_allows(found, flow, direction)], policies
         if denied:

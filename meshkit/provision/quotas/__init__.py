@@ -1,1 +1,0 @@
-"""Compare the nodes and networks that a plan adds with the quotas of the clouds."""
