@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 FILE = Path(__file__).with_suffix(".toml")
 TABLES = tomllib.loads(FILE.read_text(encoding="utf-8"))
@@ -16,7 +17,7 @@ AREAS = {name: area["tests"] for name, area in TABLES["areas"].items()}
 DEFAULT = "default"
 LAB = "lab"
 UNITS = "units"
-"""The area that repeats the unit tests of the default suite with more input."""
+"""The area of long unit tests. It also repeats the property-based tests of the default suite, with more input."""
 
 LOWEST = "lowest"
 """The area that repeats some tests of the default suite with the lowest allowed versions of the dependencies."""
@@ -64,7 +65,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if CLUSTER_FIXTURES & set(getattr(item, "fixturenames", ())):
             item.add_marker("lab")
         suite = find_suite(item.nodeid, {mark.name for mark in item.iter_markers()})
-        if config.option.suite == UNITS and item.nodeid.startswith(tuple(AREAS[UNITS])):
+        if config.option.suite == UNITS and is_hypothesis_test(getattr(item, "function", None)):
             suite = UNITS
         if suite != DEFAULT:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))

@@ -14,7 +14,7 @@ from expose.apps import SERVING
 from lab_clusters import FIRST, SECOND, THIRD
 from promotion.world import HTTP, TCP, create_route, open_world, read_roles
 
-pytestmark = [pytest.mark.lab, pytest.mark.measures_time]  # next to other clusters, 2 cores are overloaded
+pytestmark = pytest.mark.lab
 
 OLD = FIRST
 NEW = SECOND

@@ -15,7 +15,7 @@ from promotion.client_program import CONSUL
 from promotion.clients import Route, apply
 from promotion.world import HTTP, TCP, create_route, create_service, open_world, read_roles
 
-pytestmark = [pytest.mark.lab, pytest.mark.measures_time]  # next to other clusters, 2 cores are overloaded
+pytestmark = pytest.mark.lab
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from promotion.world import open_world
 from meshkit.lab import toolchain
 from released import COMMITS, extract
 
-pytestmark = [pytest.mark.lab, pytest.mark.measures_time]  # next to other clusters, 2 cores are overloaded
+pytestmark = pytest.mark.lab
 
 
 @pytest.fixture

@@ -127,7 +127,9 @@ def test_federate_continues_after_exclusion(clusters):
 
 
 def test_matrix_measures_both_clusters(clusters):
-    run(clusters, "probe", "matrix")
+    links = json.loads(run(clusters, "probe", "matrix", "-o", "json").stdout)["links"]
+    assert {(each["from"], each["to"]) for each in links} == {(FIRST, SECOND), (SECOND, FIRST)}
+    assert all(each["network_s"] > 0 and not each["broken"] for each in links)
 
 
 def test_sample_application_starts(clusters):

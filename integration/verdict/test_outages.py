@@ -1,4 +1,7 @@
-"""Break exposures while a plain client calls them. Each view and an alert must agree with the client."""
+"""Break exposures while a plain client calls them. ``status`` and an alert must agree with the client.
+
+The other views use the same evaluation as ``status``, so only some outages are tested with all of them.
+"""
 
 import json
 import time
@@ -22,7 +25,8 @@ from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 MAX_DELAY_S = 60.0
-COMMANDS = ("status", "check", "list", "api")
+ALL_VIEWS = ("status", "page", "check", "list", "api")
+IN_ALL_VIEWS = ("import_deleted", "gateway_down", "application_returns_errors")
 NOT_IN_LAB = {
     "application_connections_failing": "by chance, the same fault can appear as application_refuses",
     "exposure_oom_kill": "the lab doesn't enforce memory limits",
@@ -44,14 +48,13 @@ def exposures(shop, tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def healthy_start(views):
-    wait_for_recovery(views, ())
+    wait_for_recovery(views, ["page"])
 
 
-def wait_for_recovery(views, commands=COMMANDS):
-    """Wait until no view reports a problem, and no alert fires."""
+def wait_for_recovery(views, names=("status",)):
+    """Wait until no alert fires, and these views report no problem."""
     views.wait_for("alerts", lambda report: not report.codes - {"MeshExposureErrors"} and report.is_healthy)
-    views.wait_for("page", lambda report: report.is_healthy and not report.codes)
-    call_each(lambda name: views.wait_for(name, lambda report: report.is_healthy and not report.codes), commands)
+    call_each(lambda name: views.wait_for(name, lambda report: report.is_healthy and not report.codes), names)
 
 
 def trace(shop, call):
@@ -74,33 +77,44 @@ def repair(shop, hint):
         assert done.returncode == 0, f"{command}: {done.stderr}"
 
 
-@pytest.mark.measures_time
-@pytest.mark.parametrize("name", OUTAGES)
-def test_all_views_report_outage_and_recover(shop, views, name, record_testsuite_property):
-    breakage = OUTAGES[name]
+def cause_outage(shop, views, breakage, names):
+    """Check an outage and its repair in an alert and in views. Return the seconds until all have reported it."""
 
-    def has_cause(report):
-        return not report.is_healthy and breakage.code in report.codes
+    def wait_for_cause(view):
+        return views.wait_for(
+            view, lambda report: not report.is_healthy and (view == "check" or breakage.code in report.codes)
+        )
 
     with shop.calling(breakage.call) as client:
         client.wait_until(works=True)
         with breakage.run(shop):
             client.wait_until(works=False)
             alerts = views.wait_for("alerts", lambda report: breakage.alert in report.codes)
-            views.wait_for("page", has_cause)
-            conditions = dict.fromkeys(COMMANDS, has_cause) | {"check": lambda report: not report.is_healthy}
-            status, *_ = call_each(lambda view: views.wait_for(view, conditions[view]), COMMANDS)
+            status, *_ = call_each(wait_for_cause, names)
             delay_s = time.monotonic() - client.failing_since
-            record_testsuite_property(f"seconds until all views reported {name}", round(delay_s))
-            assert delay_s < MAX_DELAY_S + WAITING_S
             assert not alerts.is_healthy
             assert f"exposure {SERVING}/" in alerts.texts[breakage.alert]
-            assert breakage.traced in ("", *(trace(shop, breakage.call) if breakage.traced else ()))
+            if breakage.traced:
+                assert breakage.traced in trace(shop, breakage.call)
             if breakage.is_repaired:
                 repair(shop, status.texts[breakage.code])
                 client.wait_until(works=True)
         client.wait_until(works=True)
-        wait_for_recovery(views)
+        wait_for_recovery(views, names)
+    return delay_s
+
+
+@pytest.mark.measures_time
+@pytest.mark.parametrize("name", IN_ALL_VIEWS)
+def test_all_views_report_outage_in_time(shop, views, name, record_testsuite_property):
+    delay_s = cause_outage(shop, views, OUTAGES[name], ALL_VIEWS)
+    record_testsuite_property(f"seconds until all views reported {name}", round(delay_s))
+    assert delay_s < MAX_DELAY_S + WAITING_S
+
+
+@pytest.mark.parametrize("name", [each for each in OUTAGES if each not in IN_ALL_VIEWS])
+def test_status_and_alert_report_outage_and_recover(shop, views, name):
+    cause_outage(shop, views, OUTAGES[name], ["status"])
 
 
 @pytest.mark.parametrize("name", THREATS)
@@ -116,7 +130,7 @@ def test_views_report_threat_without_critical_alert(shop, views, name):
             status = views.wait_for("status", lambda report: breakage.code in report.codes)
             if breakage.is_repaired:
                 repair(shop, status.texts[breakage.code])
-        wait_for_recovery(views, ["status"])
+        wait_for_recovery(views)
     assert all(client.outcomes[known:])
 
 
@@ -148,7 +162,7 @@ def test_new_member_alerts_until_hint_adds_it(shop, views):
         client.wait_until(works=False)
         repair(shop, alerts.texts[alert])
         client.wait_until(works=True)
-    wait_for_recovery(views, ["status"])
+    wait_for_recovery(views)
 
 
 def test_hint_moves_callers_to_changed_port(shop, views):
@@ -157,7 +171,7 @@ def test_hint_moves_callers_to_changed_port(shop, views):
     assert paste(shop.lab, f"{command} --yes").returncode == 0
     assert shop.run("curl -s web:81") == "hello"
     assert shop.list_exposures()["web"]["ports"] == {"81": "http"}
-    wait_for_recovery(views, ["status"])
+    wait_for_recovery(views)
 
 
 def test_trace_notes_other_namespace_and_other_datacenter(shop):
