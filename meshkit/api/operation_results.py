@@ -1,4 +1,4 @@
-"""Define the results of operations. docs/python.md lists their public attributes."""
+"""Define the results of operations. docs/guides/python.md lists their public attributes."""
 
 from __future__ import annotations
 

@@ -4,8 +4,9 @@ Both use a WebSocket to the API server, with the kubeconfig's TLS and proxy sett
 of a channel. A command has stdin, stdout, stderr and its result as a Status object. A port forward has data and errors,
 and needs one WebSocket for each connection.
 
-The port forward of the official client has no timeouts and fails on reset connections. The API server's pod proxy
-is no alternative: firewalls and NetworkPolicies block it on managed clusters, and it doesn't verify certificates.
+The official client's exec and port forward drop ``Impersonate-User``, so they would act as another user. Its port
+forward also has no timeouts and fails on reset connections. The API server's pod proxy is no alternative: firewalls and
+NetworkPolicies block it on managed clusters, and it doesn't verify certificates.
 
 https://github.com/kubernetes/kubernetes/blob/v1.34.4/staging/src/k8s.io/apimachinery/pkg/util/remotecommand/constants.go
 https://github.com/kubernetes/kubernetes/blob/v1.34.4/pkg/kubelet/cri/streaming/portforward/websocket.go

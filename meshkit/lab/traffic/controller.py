@@ -1,6 +1,7 @@
 """Keep the nftables rules of a lab cluster and its nodes up to date with its objects and settings.
 
-Each cluster has its own process that runs this module in the cluster's network namespace.
+Each cluster has its own process that runs this module in the cluster's network namespace. The lab doesn't use
+kube-network-policies, because that needs nftables' ``queue``, which some kernels lack.
 """
 
 from __future__ import annotations

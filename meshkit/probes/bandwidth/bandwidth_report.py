@@ -193,7 +193,7 @@ HEAVY_LOSS = 0.05
 """From this share, timeouts keep the rate far below that formula."""
 
 MAX_IN_FLIGHT = 32 << 20
-"""The most bytes that a test leaves in the mesh. The official chart's gateways have 100 MiB of memory."""
+"""The most bytes that a test leaves in the mesh. Proxies buffer them, and a small gateway could run out of memory."""
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,8 @@
 
 A template is a probe whose series has only a destination, which is the name of the target. A node's copy has the node
 as its source. For a peer, ``service`` is the peer's name, and ``probe`` the address of its agent.
+
+Nodes probe each other with TCP, because the kernel answers on busy nodes, and default security groups can drop UDP.
 """
 
 from __future__ import annotations
