@@ -27,6 +27,9 @@ FIRST_RELEASE = COMMITS[0]
 NEED_NEW_CONSUL = COMMITS[:3]
 """The releases of version 0.1.0, whose charts don't start with an older Consul."""
 
+NEED_NEW_AGENTS = COMMITS[:5]
+"""The releases before 0.4.0, whose agents the current code doesn't read."""
+
 PROBES = """
 probes:
   - {{name: links, {layers}: all, every: 2s, timeout: 1900ms}}
@@ -109,7 +112,11 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
         (FIRST, "tcp"),
         *((name, probe) for name in mesh.names for probe in ("http", "network", "mesh")),
     }
-    check_schedule_and_results(earlier)  # the agents still run the released code
+    check_schedule(earlier)  # the agents still run the released code
+    if earlier.release.commit in NEED_NEW_AGENTS:
+        assert "meshkit federate" in mesh.meshkit("probe", "results", check=False).stdout
+    else:
+        check_results(earlier)
 
     deadline = mesh.federate()["deadline"]
 
@@ -120,7 +127,8 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
         mesh.meshkit("rotate", "mesh-ca", "--yes")
     assert mesh.identity() == identity
     assert writes(mesh.federate("--dry-run")) == []
-    check_schedule_and_results(earlier)
+    check_schedule(earlier)
+    check_results(earlier)
     check_probes_continue(mesh)
     assert (*ALLOWED, "allow") in mesh.intentions()
     assert mesh.elsewhere(earlier.backup.with_name("state")).intentions() == mesh.intentions()
@@ -130,11 +138,15 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
         assert (*ALLOWED, "allow") in mesh.intentions()
 
 
-def check_schedule_and_results(earlier: Earlier) -> None:
-    """Check that the current code shows the whole schedule, and all samples that the released commit showed."""
+def check_schedule(earlier: Earlier) -> None:
+    """Check that the current code shows the whole schedule."""
     listed = json.loads(earlier.mesh.meshkit("probe", "schedule", "list", "--output", "json").stdout)
     names = {datacenter: [entry["name"] for entry in entries] for datacenter, entries in listed.items()}
     assert names == {FIRST: ["links", "page", "daily"], SECOND: ["links", "page"]}
+
+
+def check_results(earlier: Earlier) -> None:
+    """Check that the current code shows all samples that the released commit showed."""
     now = results(earlier.mesh)
     assert now.document["missing"] == {}
     assert {series: sent for series, sent in earlier.sent.items() if now.sent.get(series, 0) < sent} == {}

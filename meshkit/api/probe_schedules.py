@@ -18,7 +18,14 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import probe_credentials, recorded_changes, run_warnings, schedule_release, webhooks
+from meshkit.probes.control import (
+    agent_reader,
+    probe_credentials,
+    recorded_changes,
+    run_warnings,
+    schedule_release,
+    webhooks,
+)
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe_spec import ScheduleSpec
@@ -48,6 +55,7 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
 
     with caller.connect(found, state) as context:
         sources = [dc for dc in found.datacenters if loaded.has_source(dc.name)]
+        context.each(partial(agent_reader.refuse_old_agent, context), sources)
         webhooks.check(context, loaded.webhook, sources)
         probe_credentials.check_schedule(context, loaded, sources)
         deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)

@@ -27,7 +27,7 @@ CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udff
 """Characters that end a line, control a terminal or the direction of text, or have no form in UTF-8."""
 
 _OF_SERIES = ("src_cluster", "dst_cluster", "service", "probe", "src_zone", "src_node", "target")
-_OF_METRICS = ("phase", "source", "result", "reason", "expectation", "state", "standing", "scope", "culprit", "le")
+_OF_METRICS = ("phase", "source", "result", "reason", "expectation", "state", "scope", "culprit", "le")
 _OF_ALERTS = ("alertname", "severity", "federation", "layer", "kind", "began")
 _OF_PROMETHEUS = ("job", "instance", "pod", "namespace", "container", "endpoint")
 RESERVED_LABELS = frozenset((*_OF_SERIES, *_OF_METRICS, *_OF_ALERTS, *_OF_PROMETHEUS))
@@ -71,22 +71,35 @@ MAX_S = 7 * 86400.0
 MAX_RETRIES = 5
 RETRY_PAUSE_S = 0.2
 
-NEW_FIELDS = frozenset({"auth", "checks", "client", "rcodes", "route", "starttls", "steps", "tls_versions"})
-RECENT_FIELDS = frozenset({"secret", "ttl", "dont_fragment", "query_class", "iterative"})
-OPTIONAL_FIELDS = NEW_FIELDS | RECENT_FIELDS | {"matches", "redirects"}
-"""Fields of targets that some released agents refuse. JSON contains them only if they are set."""
-
-AGENT_LEVEL = 1
-"""Agents report this number. It rises when they accept further options."""
+OPTIONAL_FIELDS = frozenset(
+    {
+        "auth",
+        "checks",
+        "client",
+        "dont_fragment",
+        "iterative",
+        "matches",
+        "query_class",
+        "rcodes",
+        "redirects",
+        "route",
+        "secret",
+        "starttls",
+        "steps",
+        "tls_versions",
+        "ttl",
+    }
+)
+"""JSON contains these fields only if they are set. Stored results of CronJobs refer to a digest of that JSON."""
 
 USUAL_REDIRECTS = "usual_redirects"
-"""The key for an HTTP target without a number of redirects. It is outside the target, where released agents ignore it.
+"""The key for an HTTP target without a number of redirects.
 
 Stored probes without this key follow no redirects, as when they were scheduled.
 """
 
 ANY_SIZE = "any_size"
-"""The key for an HTTP target without ``max_bytes``. Released agents ignore it, and use the number in the target."""
+"""The key for an HTTP target without ``max_bytes``. Stored probes without this key keep the number in the target."""
 
 
 class ProbeTarget(Protocol):

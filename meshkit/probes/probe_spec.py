@@ -19,7 +19,7 @@ LOCAL = "local"
 """Source name for the machine that runs meshkit."""
 
 OPTIONAL_KEYS = ("by", "retries", "labels")
-"""Keys of an entry that older versions refuse. JSON contains them only if they are set."""
+"""Keys of an entry that its JSON contains only if they are set."""
 
 CRON_JOB_FROM_S = 300.0
 """Minimum interval in seconds of probes in a CronJob.

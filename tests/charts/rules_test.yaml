@@ -114,17 +114,6 @@ tests:
             exp_annotations:
               summary: "the mesh probe in eks is unhealthy"
               description: "Its results are unreliable, because it is overloaded, not running or failing. Check its log and the label reason of meshkit_probes_total."
-      - eval_time: 5m
-        alertname: MeshProbeSick
-        exp_alerts:
-          - exp_labels: {severity: warning, src_cluster: aks}
-            exp_annotations:
-              summary: "the mesh probe in aks is unhealthy"
-              description: "This is the old name of MeshProbeUnhealthy. Silence the alert that you don't use."
-          - exp_labels: {severity: warning, src_cluster: eks}
-            exp_annotations:
-              summary: "the mesh probe in eks is unhealthy"
-              description: "This is the old name of MeshProbeUnhealthy. Silence the alert that you don't use."
   - name: a single failed probe and failures before the first certificate cause no alert
     interval: 30s
     input_series:

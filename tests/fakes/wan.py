@@ -29,7 +29,6 @@ from meshkit.mesh.consul.config_entries import find_matching_intention, intentio
 from meshkit.mesh.pki import certs
 from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import AGENT_PORT
-from meshkit.probes.probe import AGENT_LEVEL
 
 _INDEX = itertools.count(10)
 MANAGEMENT = "global-management"
@@ -303,12 +302,14 @@ class FakeWan:
         """Return a page of the mesh probe's agent. The agent applies schedules immediately and has no results."""
         if path.startswith("/proxies"):
             return 200, "{}"
+        if path.startswith("/outages"):
+            return 200, json.dumps({"source": datacenter})
         if path.startswith("/results"):
             return 200, json.dumps({"source": datacenter, "windows": []})
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))
         text = packed_schedule.read(found, packed_schedule.PROBES, "")
         schedule = {"digest": hashlib.sha256(text.encode()).hexdigest()[:12] if text else "", "rejected": {}}
-        return 200, json.dumps({"ok": True, "level": AGENT_LEVEL, "schedule": schedule, "webhook": {}})
+        return 200, json.dumps({"schedule": schedule, "webhook": {}})
 
     def _mesh_path(self, source: str, target: str) -> bool:
         """Return whether both gateways are usable, in both directions of the link."""

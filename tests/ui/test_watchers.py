@@ -69,16 +69,6 @@ def wait_for(world: World, clock: Clock, *, is_read: bool) -> None:
     raise AssertionError(world.clusters["eks"])
 
 
-def test_agent_of_first_release_is_read(mesh: FakeFederation, request: pytest.FixtureRequest) -> None:
-    """That agent has /view instead of /recent, and doesn't filter /results."""
-    windows = [w.as_json() for layer in ("mesh", "network") for w in create_windows("eks", "aks", NOW, layer, 3)]
-    page = json.dumps({"now": NOW, "windows": windows})
-    mesh.clusters["eks"].answer = lambda _pod, _port, path: (404, "") if path == "/recent" else (200, page)
-    world = request.getfixturevalue("world")
-    wait_for(world, world.now, is_read=True)
-    assert set(world.clusters["eks"].results.value.layers["aks"]) == {"mesh", "network"}
-
-
 def test_cluster_dies_and_comes_back(mesh: FakeFederation, world: World) -> None:
     clock = world.now
     assert isinstance(clock, Clock)

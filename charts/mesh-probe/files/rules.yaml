@@ -4,7 +4,7 @@
 # exceed the limit if the window contains few probes.
 # A burn rate must be high in a long and a short window, so that its alert ends soon after the failures. It also needs five
 # failures, because the long window of a new schedule contains few probes.
-# A page needs two failures. Agents of earlier versions lack the metrics after "unless", so their alerts still fire.
+# A page needs two failures.
 # Consul renews its leaf certificates when 60% to 90% of their lifetime has passed (agent/leafcert/util.go).
 # Aggregation drops the labels of the schedule's entries, so these rules get them back through meshkit_*_labels.
 groups:
@@ -132,15 +132,6 @@ groups:
         annotations:
           summary: "the mesh probe in {{ $labels.src_cluster }} is unhealthy"
           description: "Its results are unreliable, because it is overloaded, not running or failing. Check its log and the label reason of meshkit_probes_total."
-      - alert: MeshProbeSick
-        expr: >-
-          meshkit_agent_unhealthy == 1 or meshkit_prober_up == 0 or increase(meshkit_prober_restarts_total[@window@]) > 2
-          or sum by (src_cluster) (rate(meshkit_probes_total{reason=~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[90s])) > 0
-        for: @down@
-        labels: {severity: warning}
-        annotations:
-          summary: "the mesh probe in {{ $labels.src_cluster }} is unhealthy"
-          description: "This is the old name of MeshProbeUnhealthy. Silence the alert that you don't use."
       - alert: MeshProbeAbsent
         expr: absent(meshkit_build_info{src_cluster="@source@"})
         for: @down@

@@ -67,7 +67,6 @@ certificate and one intention.
 {{- $clusters := list -}}
 {{- if .Values.agent.enabled -}}
 {{/* Other agents request this agent's results through the mesh, at the port of the echo service. */}}
-{{- $routes = prepend $routes (dict "match" (dict "path" "/view") "route" (dict "cluster" "agent" "timeout" "5s")) -}}
 {{- $routes = prepend $routes (dict "match" (dict "path" "/recent") "route" (dict "cluster" "agent" "timeout" "5s")) -}}
 {{- $address := dict "socket_address" (dict "address" "127.0.0.1" "port_value" (include "probe.agentPort" . | int)) -}}
 {{- $endpoints := list (dict "endpoint" (dict "address" $address)) -}}

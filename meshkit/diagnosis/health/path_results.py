@@ -7,12 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from meshkit.base.errors import NotFoundError, UnreachableError
+from meshkit.base.errors import UnreachableError
 from meshkit.base.model import thresholds
 from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.connection_layers import LAYERS
-from meshkit.probes.evaluation.probe_summary import Summary
-from meshkit.probes.pod.recent_results import COLUMNS, RecentSeries
 from meshkit.probes.sample import Series
 
 State = Literal["ok", "slow", "lossy", "down", "unknown"]
@@ -134,11 +132,7 @@ def read_results(
     source: str, ask: Callable[[str], Any], now: float, usual_s: Mapping[str, float | None] | None = None
 ) -> AgentResults:
     """Return an agent's results with the state of each path. ``ask`` returns one of the agent's pages."""
-    try:
-        document = ask("/recent")
-    except NotFoundError:
-        document = _convert_view(ask("/view"))
-    return evaluate_paths(source, AgentResults.parse(source, document, now), usual_s or {})
+    return evaluate_paths(source, AgentResults.parse(source, ask("/recent"), now), usual_s or {})
 
 
 def evaluate_paths(source: str, results: AgentResults, usual_s: Mapping[str, float | None]) -> AgentResults:
@@ -155,16 +149,6 @@ def _parse_unmet(source: str, entry: Any, behind_s: float) -> Unmet:
         source=source, destination=str(entry["to"]), service=str(entry["service"]), probe=str(entry["probe"])
     )
     return Unmet(series, str(entry["expectation"]), detail=str(entry["detail"]), since=entry["since"] + behind_s)
-
-
-def _convert_view(view: Any) -> dict[str, Any]:
-    """Return the page ``/recent`` for an agent that has only ``/view``, with the latest window of each series."""
-    recent = RecentSeries()
-    try:
-        recent.add([replace(Summary.from_json(window), begin=view["now"]) for window in view["windows"]])
-        return {"now": view["now"], "columns": COLUMNS, "rows": list(recent.get_rows(()))}
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise UnreachableError(UNPARSABLE) from error
 
 
 def _evaluate(path: Path, layers: Mapping[str, Measurement]) -> Path:

@@ -336,9 +336,6 @@ def _create_error(path: Path, kind: str, reason: str) -> MeshkitError:
     there = path.destination
     if kind == "in_use":
         return MeshkitError(f"another bandwidth measurement is sending to {there}", hint="wait until it has ended")
-    if kind == "foreign" and path.route == MESH:
-        text = f"the mesh probe in {there} is from an older version of meshkit"
-        return MeshkitError(text, hint="update the mesh probes: meshkit federate")
     if kind == "no_data":
         return MeshkitError(reason, hint="check whether the path drops large packets, with a probe of mechanism path")
     if kind in ("broken", "not_listening"):

@@ -29,7 +29,7 @@ from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
 from meshkit.probes import probe_report
-from meshkit.probes.control import agent_reader, agent_versions, run_warnings
+from meshkit.probes.control import agent_reader, run_warnings
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.control.probe_credentials import Credentials
@@ -49,11 +49,6 @@ GRACE_S = 15.0
 
 WINDOW_S = 1.0
 
-
-NEW = frozenset({"postgres", "mysql", "redis"})
-"""The mechanisms that some released agents refuse."""
-
-OUTDATED = "; the mesh probe may be too old for this mechanism, so update it with meshkit federate"
 RESUMED = "lost the connection to the probe agent; the probes continue, and their results have a gap"
 INTERRUPTED = "the run was interrupted, so these are only the results so far"
 
@@ -157,13 +152,11 @@ class _Run:
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def check_source(self, source: str) -> None:
-        """Raise UsageError if a source lacks a secret or a feature. ``run_source`` reports an unreachable source."""
+        """Raise UsageError if a source lacks a secret. ``run_source`` reports an unreachable source."""
         probes = self.plan.probes[source]
         with suppress(UnreachableError):
             for probe in probes:
                 self.plan.credentials.check(self.session, source, dict(find_references(probe.target)))
-            if source != LOCAL:
-                agent_versions.check_run(self.session, self.session.get_cluster(source), probes)
 
     def run_source(self, source: str) -> None:
         """Run the probes of a source. If the source fails, store the reason."""
@@ -236,8 +229,7 @@ class _Run:
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise MeshkitError("can't parse the output of the probe agent", scope=source) from error
         if "error" in answer:
-            is_new = source != LOCAL and any(each.target.mechanism in NEW for each in self.plan.probes[source])
-            raise MeshkitError(f"{answer['error']}{OUTDATED if is_new else ''}", scope=source)
+            raise MeshkitError(str(answer["error"]), scope=source)
         received += windows
         if windows:
             with self.lock:

@@ -20,7 +20,6 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import agent_versions
 from meshkit.probes.probe_spec import ScheduleSpec
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.secret_references import CONSENT, MAX_BYTES, SecretReference, check_consent
@@ -136,13 +135,12 @@ class Credentials:
 
 
 def check_schedule(session: AnySession, spec: ScheduleSpec, clusters: Iterable[Cluster]) -> None:
-    """Raise UsageError unless each cluster has the Secrets of its entries, and an agent that supports their options."""
+    """Raise UsageError unless each cluster has the Secrets of its entries."""
 
     def check_cluster(cluster: Cluster) -> None:
         entries = [entry for entry in spec.entries if entry.is_for(cluster.name)]
         for references in dict.fromkeys(tuple(entry.find_references().items()) for entry in entries):
             Credentials().check(session, cluster.name, dict(references))
-        agent_versions.check_schedule(session, cluster, entries)
 
     session.each(check_cluster, clusters)
 

@@ -29,7 +29,7 @@ from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.probes import packed_schedule, target_json
-from meshkit.probes.control import agent_config_maps, agent_reader, agent_versions, recorded_changes
+from meshkit.probes.control import agent_config_maps, agent_reader, recorded_changes
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.agent_runs import ProbePlan
@@ -120,7 +120,6 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
     if release is None:
         uninstall(session, cluster)
         return
-    agent_versions.check_size(session, cluster, is_packed="packed" in release.values)
     namespaces = release.values.get("outages", {}).get("nearby", {})
     revoke_rights(session, cluster, keep=namespaces)
     recorded_changes.grant_reading(session, cluster, namespaces)

@@ -19,7 +19,7 @@ from typing import Any
 
 from meshkit.base import denials
 from meshkit.base.config.units import format_duration
-from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.clusters.backends.client_protocols import Ref
@@ -41,7 +41,7 @@ from meshkit.probes.sample import Series
 
 @dataclass(frozen=True)
 class Recorded:
-    """An agent's records. Before ``since``, outages show only in its windows. Older agents have no records."""
+    """An agent's records. Before ``since``, outages show only in its windows. A starting agent has none yet."""
 
     records: Records = field(default_factory=Records)
     since: float = math.inf
@@ -51,10 +51,7 @@ class Recorded:
 
 def ask_for_records(cluster: Cluster, ask: Callable[[str], Any], since: float) -> Recorded:
     """Return the records after ``since``. ``ask`` returns one of the agent's pages."""
-    try:
-        page = ask(f"/outages?since={since:.0f}")
-    except NotFoundError:
-        return Recorded()
+    page = ask(f"/outages?since={since:.0f}")
     try:
         if "records" not in page:
             return Recorded()
@@ -91,7 +88,7 @@ def _list_problems(page: Mapping[str, Any]) -> Iterator[str]:
         yield f"the agent can't store outages: {page['storage_error']}"
     for namespace, why in page["unread_namespaces"].items():
         yield f"outages can lack changes in namespace {namespace}: {why}"
-    for namespace, why in page.get("unread_proxies", {}).items():
+    for namespace, why in page["unread_proxies"].items():
         yield f"outages can lack the failing requests in namespace {namespace}: {why}"
 
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_reader, probe_credentials, schedule_release
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
@@ -21,7 +21,7 @@ TIMEOUT_S = 2 * outage_notifications.SEND_TIMEOUT_S + 30.0
 
 
 def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Cluster]) -> None:
-    """Raise UsageError unless each of these clusters has a valid URL, and an agent that can send messages."""
+    """Raise UsageError unless each of these clusters has a valid URL."""
     if webhook is None:
         return
 
@@ -33,11 +33,6 @@ def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Clust
             raise UsageError(
                 error.text, probe_credentials.create_secret_hint(cluster, webhook.url), scope=cluster.name
             ) from None
-        if not isinstance(cluster, PlainCluster) and "webhook" not in agent_reader.read_page(
-            session, cluster, "/health"
-        ):
-            hint = "upgrade the mesh probes: meshkit federate"
-            raise UsageError("the mesh probe is too old to send notifications", hint, scope=cluster.name)
 
     session.each(check_cluster, clusters)
 

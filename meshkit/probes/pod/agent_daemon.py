@@ -21,7 +21,7 @@ from meshkit.base.pod.pod_tasks import count_failures, log_failure
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config, agent_metrics, mesh_certificate, peer_results
-from meshkit.probes.pod.agent_metrics import add_old_metrics, add_user_labels
+from meshkit.probes.pod.agent_metrics import add_user_labels
 from meshkit.probes.pod.agent_schedule import AddressSource, ProbeSchedule, ScheduleSource
 from meshkit.probes.pod.config_map_client import ConfigMapClient
 from meshkit.probes.pod.expected_exposures import ExpectedExposures
@@ -57,7 +57,6 @@ class AgentDaemon:
         self.outages = OutageTasks(settings, api)
         self.unavailable_peers: dict[str, str] = {}
         self.identity_not_after: float | None = None
-        self.last_window: Sequence[Summary] = ()
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._exposures = ExpectedExposures(api, settings.source)
@@ -188,7 +187,6 @@ class AgentDaemon:
     def _close_window(self) -> None:
         with self.lock:
             summaries = self.window.get_summaries()
-            self.last_window = summaries
             self.window = OpenWindow(self.schedule.window_s)
         self.store.add(summaries)
 
@@ -259,7 +257,7 @@ class AgentDaemon:
         statuses = self._peer_results.evaluate(own, unhealthy, scheduled & own.keys())
         families += peer_results.families(self.config.source, statuses, unhealthy)
         labeled = add_user_labels(families, merge_labels(self.schedule, self.live.jobs))
-        return list(add_old_metrics([*labeled, *self._get_agent_metrics()]))
+        return [*labeled, *self._get_agent_metrics()]
 
     def _get_agent_metrics(self) -> Iterator[MetricFamily]:
         """Yield metrics about the agent itself."""

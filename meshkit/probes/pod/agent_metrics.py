@@ -10,11 +10,9 @@ import json
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from time import time
 from typing import Any, NamedTuple
 
-from meshkit.base.compatibility.metrics import LABELS, RENAMED, ZERO
 from meshkit.base.errors import UnreachableError
 from meshkit.base.pod.pod_http import request
 from meshkit.base.pod.prometheus import Labels, MetricFamily
@@ -234,26 +232,6 @@ def add_user_labels(families: Iterable[MetricFamily], labels: Mapping[Series, La
     added = {get_labels(series): each for series, each in labels.items()}
     info = MetricFamily("meshkit_probe_labels", "gauge", "1 for each series with labels.", [(key, 1) for key in added])
     return add_labels([*families, info], added)
-
-
-def add_old_metrics(families: Iterable[MetricFamily]) -> Iterator[MetricFamily]:
-    """Yield all metrics with their old labels added, and the old metrics."""
-    for family in families:
-        yield replace(family, points=[(_add_label(family.name, labels), value) for labels, value in family.points])
-        if family.name in RENAMED:
-            name, old = RENAMED[family.name]
-            points = [(tuple((old.get(k, k), v) for k, v in labels), value) for labels, value in family.points]
-            yield replace(family, name=name, help=f"Old name of {family.name}.", points=points)
-        for name in (name for name, like in ZERO.items() if like == family.name):
-            yield replace(family, name=name, help="Always 0.", points=[(labels, 0) for labels, _ in family.points])
-
-
-def _add_label(metric: str, labels: Labels) -> Labels:
-    if metric not in LABELS:
-        return labels
-    name, old, values = LABELS[metric]
-    value = dict(labels)[name]
-    return (*labels, (old, values.get(value, value)))
 
 
 CUMULATIVE = 2

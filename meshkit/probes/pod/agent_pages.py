@@ -21,22 +21,18 @@ from time import monotonic, time
 from typing import Any
 from uuid import UUID
 
-from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.pod import pod_http, prometheus
 from meshkit.base.pod.log import ProgramError, QueryError, log_event
 from meshkit.base.pod.pod_server import Page, Server, create_json_page, create_server
-from meshkit.probes.evaluation.probe_summary import merge_summaries
 from meshkit.probes.pod import agent_responder, peer_results
 from meshkit.probes.pod.agent_config import Config
 from meshkit.probes.pod.agent_daemon import AgentDaemon
 from meshkit.probes.pod.periodic_tasks import lower_priority
 from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.probes.pod.result_chunks import get_end
-from meshkit.probes.probe import AGENT_LEVEL
 
-VIEW_FIELDS = ("series", "begin", "width_s", "reasons", "late", "skipped", "fault")
-VIEW_SAMPLES = 3
-"""Minimum number of samples for which ``/view`` shows the open window without the one before it."""
+LEVEL = 1
+"""Without this field of ``/health``, meshkit 0.4.0 takes the agent for an older one, and refuses some probes."""
 
 
 def serve(settings: Config) -> int:
@@ -48,7 +44,6 @@ def serve(settings: Config) -> int:
         "/metrics": pages.metrics,
         "/results": pages.results,
         "/recent": pages.recent,
-        "/view": pages.view,
         "/health": pages.health,
     }
     server = create_server(settings.address, settings.listen, by_path)
@@ -155,20 +150,6 @@ class Pages:
                 }
         return create_json_page(page)
 
-    def view(self, _query: Mapping[str, str]) -> Page:
-        """Return one current window without latencies for each series that should succeed."""
-        agent = self._agent
-        with agent.lock:
-            current = agent.window.get_summaries()
-            unhealthy = agent.live.recent.unhealthy
-            enough = {summary.series for summary in current if summary.sent >= VIEW_SAMPLES}
-            merged = merge_summaries([*(each for each in agent.last_window if each.series not in enough), *current])
-            shown = agent.schedule.series - agent.schedule.refused_series
-        found = [summary.as_json() for series, summary in merged.items() if series in shown]
-        windows = [{name: window[name] for name in VIEW_FIELDS if name in window} for window in found]
-        page = {"source": self._source, "now": time(), "unhealthy": unhealthy, "windows": windows}
-        return create_json_page(add_old_fields("/view", page))
-
     def health(self, _query: Mapping[str, str]) -> Page:
         """Return the agent's state, with status 503 if the scheduled probes don't run."""
         agent = self._agent
@@ -185,15 +166,13 @@ class Pages:
             },
             "webhook": self._describe_webhook(),
             "secrets": len(schedule.references),
-            "level": AGENT_LEVEL,
+            "level": LEVEL,
             "last_flush": agent.store.flushed_at,
             "identity_not_after": agent.identity_not_after,
             "unavailable_peers": agent.unavailable_peers,
             "failures": {name: task.failure for name, task in agent.tasks.items() if task.failure},
         }
-        return create_json_page(
-            add_old_fields("/health", value), HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE
-        )
+        return create_json_page(value, HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE)
 
     def _describe_webhook(self) -> dict[str, Any]:
         return self._agent.outages.describe_webhook(self._agent.tasks["webhook"].failure)
@@ -207,7 +186,7 @@ class Pages:
                 "unhealthy": self._agent.live.recent.unhealthy,
             }
         head |= {"unreadable": self._agent.store.unreadable}
-        yield json.dumps(add_old_fields("/results", head)).encode()[:-1] + b', "windows": ['
+        yield json.dumps(head).encode()[:-1] + b', "windows": ['
         separator = b""
         for windows in (self._agent.store.since(since, time()), still_open):
             for data in windows:

@@ -235,15 +235,6 @@ data:
                                 }
                               },
                               {
-                                "match": {
-                                  "path": "/view"
-                                },
-                                "route": {
-                                  "cluster": "agent",
-                                  "timeout": "5s"
-                                }
-                              },
-                              {
                                 "direct_response": {
                                   "body": {
                                     "inline_string": "{\"datacenter\":\"aks\",\"service\":\"mesh-probe-aks\"}\n"

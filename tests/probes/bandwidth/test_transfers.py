@@ -134,7 +134,7 @@ def test_sender_leaves_only_its_credit_in_a_proxy_that_forwards_nothing(monkeypa
     ("route", "response", "text"),
     [
         ("pods", b"HTTP/1.1 101 OK\r\nx-meshkit-secret: guessed\r\n\r\n", "another program responded"),
-        (MESH, b"HTTP/1.1 403 Forbidden\r\n\r\n", "the mesh probe in eks is from an older version"),
+        (MESH, b"HTTP/1.1 403 Forbidden\r\n\r\n", "can't connect through the mesh"),
         (MESH, b"", "can't connect through the mesh"),
     ],
 )

@@ -8,7 +8,7 @@ import pytest
 from meshkit import Fleet
 from meshkit.base.errors import UsageError
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import agent_reader, agent_runs, probe_credentials, schedule_release
+from meshkit.probes.control import agent_runs, probe_credentials, schedule_release
 from meshkit.probes.pod.prober import RunInput
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import CONSENT, SecretReference
@@ -66,10 +66,8 @@ def test_run_needs_valid_secret(tmp_path, target, text):
     assert "canary" not in raised.value.message
 
 
-def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
+def test_schedule_needs_secret_with_label(mesh):
     context = mesh.context()
-    health = {}
-    monkeypatch.setattr(agent_reader, "read_page", lambda *_: health)
     secret = {"apiVersion": "v1", "kind": "Secret", "data": {"token": "YQ=="}}
     metadata = {"name": "shop", "namespace": "consul"}
     repairs = {
@@ -77,7 +75,6 @@ def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
         "lacks the label": lambda: context.kube["aks"].apply(
             secret | {"metadata": metadata | {"labels": {CONSENT: "true"}}}
         ),
-        "too old for auth, labels, retries": lambda: health.update(secrets=0),
     }
     for text, repair in repairs.items():
         with pytest.raises(UsageError, match=text):
@@ -86,18 +83,8 @@ def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
     probe_credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
 
 
-def test_recent_options_and_large_schedule_need_current_agent(mesh, monkeypatch):
+def test_large_schedule_is_compressed(mesh):
     context = mesh.context()
-    monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0})
-    entry = ProbeSpec(
-        "a", "http", target={"url": "http://a", "checks": [{"json": "errors", "exists": False}]}, sources=("aks",)
-    )
-    with pytest.raises(UsageError, match="too old for exists"):
-        probe_credentials.check_schedule(context, ScheduleSpec([entry]), context.clusters)
-    with pytest.raises(UsageError, match="too old for a schedule of this size"):
-        mesh_schedules.deploy_schedule(context, create_large_schedule())
-
-    monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0, "level": 1})
     mesh_schedules.deploy_schedule(context, create_large_schedule())
     assert "packed" in mesh.wan.helms["aks"].values(schedule_release.SCHEDULE_RELEASE, "consul")
     assert len(schedule_release.read_values(context, context.get_cluster("aks"))["probes"]) == 2000

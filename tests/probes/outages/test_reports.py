@@ -1,6 +1,5 @@
 """Test that all formats show the same outages, and how the command reads them."""
 
-import base64
 import json
 import time
 
@@ -11,12 +10,12 @@ from meshkit.cli.probe.probe_output import render
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import federation_lock
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import schedule_release, scheduled_results, webhooks
+from meshkit.probes.control import schedule_release, scheduled_results
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.specs import probes_file
-from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
+from probes.outages.simulation import START, Fault, Simulation, layers, target
 
 TEXT = "network: connections to the gateways on TCP 443 timed out"
 
@@ -45,22 +44,12 @@ def test_ongoing_outage_is_no_success():
     assert json.loads(render(report, "json"))["outages"][0]["ended"] is None
 
 
-def test_outages_of_older_agent_come_from_its_windows(mesh):
+def test_outages_of_agent_without_records_come_from_its_windows(mesh):
     window = Summary(target("web").series, time.time() - 60, 60, {"refused": 6})
     page = json.dumps({"windows": [window.as_json()]})
-    mesh.clusters["aks"].answer = lambda _pod, _port, path: (404, "") if "outages" in path else (200, page)
+    mesh.clusters["aks"].answer = lambda _pod, _port, path: (200, "{}") if "outages" in path else (200, page)
     (outage,) = scheduled_results.collect_results(mesh.context(), "mesh", 3600).outages
     assert (outage.reason, outage.ended) == ("refused", None)
-
-
-def test_older_agent_refuses_webhook(mesh):
-    data = {"url": base64.b64encode(b"https://hook.example/").decode()}
-    mesh.clusters["aks"].put({"kind": "Secret", "metadata": {"name": "hook", "namespace": "consul"}, "data": data})
-    context = mesh.context()
-    webhooks.check(context, WEBHOOK, context.clusters[:1])
-    mesh.clusters["aks"].answer = lambda *_: (200, "{}")
-    with pytest.raises(UsageError, match="too old"):
-        webhooks.check(context, WEBHOOK, context.clusters[:1])
 
 
 def test_roles_follow_the_schedule(mesh):

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.probes.evaluation.probe_summary import Sketch, Summary
 from meshkit.probes.pod import agent_metrics
 from meshkit.probes.pod.agent_metrics import BOUNDS, Histogram, Metrics
+from meshkit.probes.pod.run_command import Collector
 from meshkit.probes.sample import Sample, Series
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z_]+="(?:[^"\\\n]|\\["\\n])*",?)*)\})? (\S+)')
@@ -211,3 +213,15 @@ def test_exposition_contains_only_numbers() -> None:
     metrics = Metrics("aks")
     metrics.add(result(Series("aks", "eks", "web", "mesh")))
     assert all(math.isfinite(value) for value in _lines(metrics).values())
+
+
+def test_samples_of_one_window_fall_into_their_own_buckets() -> None:
+    collector, metrics = Collector(single=True), Metrics("aks")
+    probed: Any = SimpleNamespace(series=Series("aks", "eks", "web", "mesh"))
+    for seconds in (0.004, 0.9):
+        collector.add(probed, Sample("ok", phases={"tls": seconds}, late_s=seconds))
+    metrics.add(collector.close())
+    lines = prometheus.format_metrics(metrics.families()).splitlines()
+    for name in ("meshkit_probe_duration_seconds_bucket", "meshkit_scheduler_lag_seconds_bucket"):
+        counts = {line.split('"')[-2]: line.split()[-1] for line in lines if line.startswith(name)}
+        assert [counts[bound] for bound in ("0.0025", "0.005", "0.5", "1.0")] == ["0", "1", "1", "2"]

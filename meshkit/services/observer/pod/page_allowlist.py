@@ -147,7 +147,7 @@ PROXY_TESTS = Rule((PROXY,), [AGENT_PORT], "/request|/pods|/hops", parameters=No
 RULES = (
     PROXY_REPORTS,
     PROXY_TESTS,
-    Rule((PROBE,), [AGENT_PORT], "/health|/recent|/view|/results|/outages|/proxies", parameters=None),
+    Rule((PROBE,), [AGENT_PORT], "/health|/recent|/results|/outages|/proxies", parameters=None),
     Rule((PROBE,), UPSTREAM_PORTS, "/"),
     Rule((KEEPER,), [AGENT_PORT], "/certificates"),
     Rule((GATEWAY, PROBE), [ADMIN_PORT], "/stats|/clusters", ("format", "filter", "usedonly"), is_for_teams=True),
