@@ -26,8 +26,6 @@ upstreams: []
 annotations: ""
 networkPolicies:
   enabled: true
-  # Has no effect, because meshkit reaches the pod through port forwards.
-  apiServerCIDRs: []
 # For each of the two Envoys.
 resources:
   requests: {cpu: 20m, memory: 48Mi}

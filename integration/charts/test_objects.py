@@ -131,8 +131,8 @@ def test_anyone_can_connect_to_gateway_port() -> None:
 
 
 def test_only_own_jobs_can_use_upstreams_of_probe() -> None:
-    """The agent's port is also open to kube-system. The chart accepts apiServerCIDRs, which has no effect."""
-    values = with_value(meshkit_values("mesh-probe"), "networkPolicies.apiServerCIDRs", ["10.0.0.0/16"])
+    """The agent's port is also open to kube-system."""
+    values = meshkit_values("mesh-probe")
 
     own, system, jobs, monitoring = find(render("mesh-probe", values), "NetworkPolicy", "mesh-probe")["spec"]["ingress"]
 

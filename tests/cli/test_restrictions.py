@@ -137,7 +137,7 @@ def test_load_balancer_of_adoption_has_restrictions_of_existing_one(meshkit, wor
         ("export_endpoints", {"shop": [PRIVATE]}, {"web": [PRIVATE]}, True),
         ("values", {}, {"networkPolicies": {"enabled": False}}, True),
         ("values", {"networkPolicies": {"enabled": False}}, {}, False),
-        ("probe", {"networkPolicies": {"apiServerCIDRs": [PRIVATE]}}, {}, True),
+        ("probe", {"networkPolicies": {"enabled": True}}, {"networkPolicies": {"enabled": False}}, True),
     ],
 )
 def test_only_changes_that_may_admit_more_are_widenings(field, old, new, is_wider):

@@ -19,6 +19,7 @@ from typing import Any, Self
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
+from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Exposure, Place, ProxySettings
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation, Promotion
 from meshkit.mesh.pki import certs
@@ -192,7 +193,7 @@ class FederationIdentity:
                     f"a newer version of meshkit changed the federation ({IDENTITY} has an unknown key)",
                     hint=formats.UPGRADE_HINT,
                 )
-        datacenters = tuple(Datacenter.from_json(entry) for entry in entries)
+        datacenters = tuple(Datacenter.from_json(_convert_probe_values(entry)) for entry in entries)
         if [dc.primary for dc in datacenters].count(True) != 1:
             raise ValueError("expected one primary")
         data["exposures"] = tuple(map(Exposure.from_json, data.get("exposures", ())))
@@ -242,6 +243,15 @@ def dump_without_contexts(identity: FederationIdentity) -> bytes:
 def get_certificate_file(datacenter: str) -> str:
     """Return the name of the file with a datacenter's server certificate and key."""
     return f"{_SERVER}{datacenter}.pem"
+
+
+def _convert_probe_values(entry: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a datacenter's fields. Files of old versions can have ``apiServerCIDRs``, which the chart refuses."""
+    policies = get_value(entry, "probe.networkPolicies")
+    if not isinstance(policies, Mapping) or "apiServerCIDRs" not in policies:
+        return entry
+    kept = {key: value for key, value in policies.items() if key != "apiServerCIDRs"}
+    return {**entry, "probe": {**entry["probe"], "networkPolicies": kept}}
 
 
 def _convert_chart(data: Mapping[str, Any]) -> dict[str, Any]:

@@ -83,10 +83,10 @@ def test_probe_keeps_default_images(values: dict[str, Any]) -> None:
 
 
 def test_probe_values_override_defaults() -> None:
-    theirs = {"agent": {"netRaw": True}, "networkPolicies": {"apiServerCIDRs": ["10.0.0.0/16"]}}
+    theirs = {"agent": {"netRaw": True}, "networkPolicies": {"enabled": False}}
     values = probe_values(FEDERATION, replace(FEDERATION.primary, probe=theirs), ARCHIVE)
     assert values["agent"] == {"archive": ARCHIVE, "federation": "mesh", "netRaw": True}
-    assert values["networkPolicies"] == {"apiServerCIDRs": ["10.0.0.0/16"]}
+    assert values["networkPolicies"] == {"enabled": False}
     assert unknown(values, schema("mesh-probe"), schema("mesh-probe")) == []
 
 

@@ -268,3 +268,14 @@ def test_renewed_certificate_of_another_machine_is_used(mesh: FakeFederation, el
     trust_step.act(mesh.context())
     assert trust_step.plan(mesh.context(state=there)) == ()
     assert there.server_certificate("eks") == mesh.state.server_certificate("eks")
+
+
+def test_stored_state_loses_value_that_chart_refuses(mesh: FakeFederation) -> None:
+    known = mesh.state.identity()
+    assert known
+    stored = json.loads(known.dump())
+    stored["datacenters"][0]["probe"] = {"networkPolicies": {"enabled": True, "apiServerCIDRs": ["10.0.0.0/16"]}}
+
+    found = FederationIdentity.parse(json.dumps(stored).encode())
+
+    assert found.federation.datacenters[0].probe == {"networkPolicies": {"enabled": True}}

@@ -88,8 +88,8 @@ def test_values_can_be_json(mesh: Path) -> None:
 
 
 def test_probe_values_are_set_per_datacenter(mesh: Path) -> None:
-    mesh.write_text(GOOD + "    probe: {networkPolicies: {apiServerCIDRs: [10.0.0.0/16]}}\n")
-    assert [dc.probe for dc in load(mesh).datacenters][-1] == {"networkPolicies": {"apiServerCIDRs": ["10.0.0.0/16"]}}
+    mesh.write_text(GOOD + "    probe: {networkPolicies: {enabled: false}}\n")
+    assert [dc.probe for dc in load(mesh).datacenters][-1] == {"networkPolicies": {"enabled": False}}
 
 
 def test_values_with_only_comments_are_empty(mesh: Path) -> None:
