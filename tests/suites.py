@@ -64,8 +64,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if CLUSTER_FIXTURES & set(getattr(item, "fixturenames", ())):
             item.add_marker("lab")
-        suite = find_suite(item.nodeid, {mark.name for mark in item.iter_markers()})
-        if config.option.suite == UNITS and is_hypothesis_test(getattr(item, "function", None)):
+        marks = {mark.name for mark in item.iter_markers()}
+        suite = find_suite(item.nodeid, marks)
+        is_sampled = "thorough" in marks or is_hypothesis_test(getattr(item, "function", None))
+        if config.option.suite == UNITS and is_sampled:
             suite = UNITS
         if suite != DEFAULT:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))

@@ -165,6 +165,7 @@ def test_skipped_cluster_is_behind_until_next_run(fleet):
 
 
 @pytest.mark.parametrize("lines", [(DEPLOY, DEPLOY), (DEPLOY, ROLLBACK), (ROLLBACK, ROLLBACK), (ROLLBACK, DEPLOY)])
+@pytest.mark.thorough
 def test_next_command_works_after_kill(fleet, lines):
     for number in list_kills():
         fleet.deploy("1")

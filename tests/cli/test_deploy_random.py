@@ -3,6 +3,7 @@
 from itertools import count
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import run_state_machine_as_test
 
@@ -58,6 +59,7 @@ class Driver:
         return True
 
 
+@pytest.mark.thorough
 def test_no_sequence_loses_data_that_no_plan_names(world, meshkit, monkeypatch, tmp_path):
     fleet = FakeReleases(world, meshkit, monkeypatch, tmp_path)
     numbers = count()

@@ -160,6 +160,7 @@ def test_blue_green_alternates_and_switches_back(fleet):
 
 @pytest.mark.parametrize("is_blue_green", [False, True])
 @pytest.mark.parametrize("is_bad", [False, True])
+@pytest.mark.thorough
 def test_kill_leaves_serving_cluster(fleet, is_blue_green, is_bad):
     line = DEPLOY + ("" if is_blue_green else " --context aks")
     if is_blue_green:

@@ -9,6 +9,7 @@ import re
 from functools import partial
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 
 from services.rollouts.gate_simulation import Behavior, run_switch, run_waves
@@ -44,6 +45,7 @@ def create_table(title, releases, *, is_good):
     return "\n".join(lines) + "\n"
 
 
+@pytest.mark.thorough
 def test_guide_has_simulated_figures(golden):
     lines = [
         f"{name}; {rollout}: {[tuple(run(*pair, seed)) for seed in range(QUICK_SEEDS)]}\n"
