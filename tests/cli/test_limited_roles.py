@@ -9,7 +9,7 @@ from cli.test_refused_requests import QUICK, TRACE, add_activity
 from meshkit.base import denials
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import KEEPER, SERVER_CERT
-from probes.control.test_results import packed, store, window
+from probes.control.test_scheduled_results import packed, store, window
 
 shop = test_refused_requests.shop
 log_in = test_refused_requests.log_in

@@ -17,7 +17,7 @@ from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.probes.control import agent_runs
 from meshkit.probes.specs.probe_request import parse_pace
 from probes import responders
-from probes.control.test_runs import plan
+from probes.control.test_agent_runs import plan
 
 ENDLESS = ("--for", "10m", "--interval", "50ms", "--output", "json")
 

@@ -24,7 +24,7 @@ from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.services.expose.pod.proxy_names import NO_PODS
-from probes.control.test_results import packed, store, window
+from probes.control.test_scheduled_results import packed, store, window
 
 fleet = test_deploy.fleet
 shop = test_trace_exposures.shop

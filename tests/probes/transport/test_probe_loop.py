@@ -1,11 +1,13 @@
-"""Test the event loop with real descriptors."""
+"""Test the loop that runs probes, and its poller for systems without epoll."""
 
 from __future__ import annotations
 
+import os
 import select
+import selectors
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from time import monotonic
 
@@ -22,6 +24,7 @@ from meshkit.probes.transport.probe_loop import (
     WAIT_FOR_KEY,
     Expired,
     Loop,
+    PortablePoller,
     Steps,
     wait_for_next_turn,
 )
@@ -346,3 +349,53 @@ def test_result_of_bug_has_no_value(loop: Loop, logged_bugs: list[BaseException]
 
     assert start(loop, steps)[0].detail == "KeyError"
     assert isinstance(logged_bugs.pop(), KeyError)
+
+
+WRITE = selectors.EVENT_WRITE
+WRITE_ONCE = WRITE | PortablePoller.ONE_SHOT
+
+
+@pytest.fixture(params=["DefaultSelector", "PollSelector"])
+def poller(request, monkeypatch):
+    monkeypatch.setattr(selectors, "DefaultSelector", getattr(selectors, request.param))
+    with closing(PortablePoller()) as created:
+        yield created
+
+
+@pytest.fixture
+def poller_descriptors():
+    """Yield two writable descriptors."""
+    first, second = socket.socketpair()
+    with first, second:
+        yield first.fileno(), second.fileno()
+
+
+def test_one_shot_reports_one_event_until_modified(poller, descriptors):
+    poller.register(descriptors[0], WRITE_ONCE)
+    assert poller.poll(0, 8) == [(descriptors[0], WRITE)]
+    assert poller.poll(0, 8) == []
+    poller.modify(descriptors[0], WRITE_ONCE)
+    assert poller.poll(0, 8) == [(descriptors[0], WRITE)]
+
+
+def test_registration_stays_until_removed(poller, descriptors):
+    poller.register(descriptors[0], WRITE)
+    assert poller.poll(0, 8) == poller.poll(0, 8) == [(descriptors[0], WRITE)]
+    poller.unregister(descriptors[0])
+    assert poller.poll(0, 8) == []
+
+
+def test_events_above_limit_follow_in_next_poll(poller, descriptors):
+    for descriptor in descriptors:
+        poller.register(descriptor, WRITE_ONCE)
+    (first,) = poller.poll(0, 1)
+    (second,) = poller.poll(0, 1)
+    assert {first[0], second[0]} == set(descriptors)
+
+
+def test_new_socket_can_reuse_number_of_closed_socket(poller, descriptors):
+    poller.register(descriptors[0], WRITE_ONCE)
+    with socket.socket(type=socket.SOCK_DGRAM) as new:
+        os.dup2(new.fileno(), descriptors[0])
+    poller.modify(descriptors[0], WRITE_ONCE)
+    assert poller.poll(0, 8) == [(descriptors[0], WRITE)]

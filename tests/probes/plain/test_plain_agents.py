@@ -1,4 +1,4 @@
-"""Test that commands ask for all permissions of WebSockets before they start agents."""
+"""Test the permissions and the pods of agents without a mesh."""
 
 from __future__ import annotations
 
@@ -11,6 +11,13 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.probes.node_control import node_agents
 from meshkit.probes.plain import installed_agents, plain_agents
+from meshkit.probes.plain.plain_agents import AgentPodRules
+
+
+@pytest.mark.parametrize(("name", "is_hidden"), [("meshkit-probe-dba2f49d", True), ("company-ca", False)])
+def test_only_wait_for_own_config_map_is_hidden(name, is_hidden):
+    message = f'MountVolume.SetUp failed for volume "agent" : configmap "{name}" not found'
+    assert AgentPodRules().is_expected("pod", {"reason": "FailedMount", "message": message}) == is_hidden
 
 
 @pytest.mark.parametrize("verb", ["create", "get"])

@@ -1,4 +1,4 @@
-"""Test converting arguments to probe specifications."""
+"""Test the conversion of arguments and URLs to a probe specification."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from meshkit.cli.probe.probe_options import PaceOptions, Selection
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.specs import probe_request
-from meshkit.probes.specs.probe_request import Address, Pace, ServiceLocation
+from meshkit.probes.specs.probe_request import Address, Pace, ProbeRequest, ServiceLocation, create_spec, parse_pace
 
 DATACENTERS = ("aks", "eks", "prod-eu")
 TIMING = Pace(0.2, 3.0, count=20)
 
 
-def create_spec(expect: tuple[str, ...] = (), **arguments: Any) -> ProbeSpec:
+def parse_arguments(expect: tuple[str, ...] = (), **arguments: Any) -> ProbeSpec:
     chosen = Selection(**arguments)
     return probe_request.create_spec(
         probe_request.ProbeRequest(*chosen.ends, **chosen.settings), DATACENTERS, TIMING, expect
@@ -81,7 +81,7 @@ def test_invalid_source_is_usage_error(text: str) -> None:
 
 
 def test_default_is_all_layers_everywhere() -> None:
-    assert create_spec() == ProbeSpec("layers", "layers", every_s=0.2, timeout_s=3.0)
+    assert parse_arguments() == ProbeSpec("layers", "layers", every_s=0.2, timeout_s=3.0)
 
 
 WORDS: dict[str, tuple[dict[str, Any], tuple[str, Any, Any, Any]]] = {
@@ -145,15 +145,15 @@ WORDS: dict[str, tuple[dict[str, Any], tuple[str, Any, Any, Any]]] = {
 
 @pytest.mark.parametrize(("words", "expected"), WORDS.values(), ids=WORDS.keys())
 def test_arguments_select_probe(words: dict[str, Any], expected: tuple[Any, ...]) -> None:
-    found = create_spec(**words)
+    found = parse_arguments(**words)
     assert (found.kind, found.sources, found.destinations, dict(found.target)) == expected
 
 
 def test_layers_are_sorted_and_expectations_split() -> None:
-    found = create_spec(layers=["mesh", "network"], expect=["p99<1s, loss<1%", "reachable"])
+    found = parse_arguments(layers=["mesh", "network"], expect=["p99<1s, loss<1%", "reachable"])
     assert found.layers == ("network", "mesh")
     assert found.expect == ("p99<1s", "loss<1%", "reachable")
-    assert create_spec().layers == tuple(LAYERS)
+    assert parse_arguments().layers == tuple(LAYERS)
 
 
 WRONG: dict[str, tuple[dict[str, Any], str]] = {
@@ -220,7 +220,7 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
 @pytest.mark.parametrize(("words", "expected"), WRONG.values(), ids=WRONG.keys())
 def test_invalid_arguments_are_usage_errors(words: dict[str, Any], expected: str) -> None:
     with pytest.raises(UsageError) as caught:
-        create_spec(**words)
+        parse_arguments(**words)
     assert expected in caught.value.message
     assert caught.value.hint
     assert caught.value.exit_code == 2
@@ -266,3 +266,56 @@ def test_invalid_pace_is_usage_error(arguments: tuple[Any, ...], words: str) -> 
 def test_too_many_probes_per_second_are_refused() -> None:
     with pytest.raises(UsageError, match="probes per second from aks, but at most 1000 are allowed"):
         probe_request.create_spec(probe_request.ProbeRequest(["aks"]), DATACENTERS, Pace(0.001, 3.0, count=1))
+
+
+CANARY = "canary3f9a1c"
+
+
+def create(url: str, source: str = "aks") -> ProbeSpec:
+    return create_spec(ProbeRequest([source], [url]), ["aks"], parse_pace())
+
+
+@pytest.mark.parametrize(
+    ("url", "kind", "target"),
+    [
+        (
+            f"postgresql://app:{CANARY}@db/shop?sslmode=require&password={CANARY}",
+            "postgres",
+            {"host": "db", "port": 5432, "user": "app", "database": "shop", "sslmode": "require"},
+        ),
+        (f"mysql://app:{CANARY}@db/shop", "mysql", {"host": "db", "port": 3306}),
+        (f"rediss://:{CANARY}@cache:7000/0", "redis", {"host": "cache", "port": 7000, "tls": True}),
+        ("grpc://api:50051", "grpc", {"host": "api", "port": 50051}),
+        ("grpcs://api/shop.Cart/Add", "grpc", {"host": "api", "port": 443, "tls": True, "service": "shop.Cart"}),
+        ("h2c://web/health", "http", {"url": "http://web:80/health", "version": "2"}),
+        ("h2://[::1]", "http", {"url": "https://[::1]:443/", "version": "2"}),
+        ("dns://10.0.0.10/example.com", "dns", {"server": "10.0.0.10", "port": 53, "name": "example.com"}),
+        ("udp://statsd.shop.svc:8125", "udp", {"host": "statsd.shop.svc", "port": 8125}),
+        ("tcp://db:7000", "tcp", {"host": "db", "port": 7000}),
+    ],
+)
+def test_url_selects_mechanism_and_loses_password(url: str, kind: str, target: dict[str, Any]) -> None:
+    spec = create(url)
+    assert (spec.kind, spec.target) == (kind, target)
+    assert CANARY not in repr(spec)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        f"postgres://app:{CANARY}@db:0/shop",
+        f"postgres://app:a/{CANARY}@db/shop",
+        f"postgres://app:{CANARY}",
+        f"mongodb://app:{CANARY}@db",
+        f"grpc://app:{CANARY}@api:1",
+        f"h2://web/?password={CANARY}",
+        f"https://app:{CANARY}@web/",
+        f"app:{CANARY}@db:3306",
+        f"app:{CANARY}@tcp(db:3306)/shop",
+    ],
+)
+@pytest.mark.parametrize("is_source", [False, True])
+def test_error_quotes_no_password(url: str, *, is_source: bool) -> None:
+    with pytest.raises(UsageError) as caught:
+        create("aks", url) if is_source else create(url)
+    assert CANARY not in f"{caught.value.text} {caught.value.hint}"
