@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from meshkit.api import digits_migration, exposing
+from meshkit.api import exposing
 from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Progress
@@ -71,9 +71,6 @@ def install(caller: Caller, context: Context, here: Datacenter, there: Datacente
     Return the changes. Raise MeshkitError if a cluster has a namespace ``digits`` that meshkit did not create.
     """
     context.each(partial(_check_namespace, context), (here, there))
-    found = _list_releases(context)
-    deletion_plans.approve(context, digits_migration.list_deletions(context, found))
-    digits_migration.remove(context, found)
     frontend = {FRONTEND: {"component": "frontend", "backend": {"host": EXPOSURE, "hint": _create_hint(here, there)}}}
     backend: dict[str, Any] = {BACKEND: {"component": "backend"}}
     installed = context.each(
@@ -131,7 +128,6 @@ def remove(caller: Caller, context: Context) -> bool:
     found = _list_releases(context)
     deletion_plans.approve(context, list_deletions(context))
     _delete_exposure(caller, context, {Place(name, NAMESPACE) for name in found})
-    digits_migration.remove(context, found)
     uninstall(context)
     return any(found.values())
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from dataclasses import replace
 
 import pytest
@@ -11,21 +10,15 @@ from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
 from meshkit.api import exposing
 from meshkit.api.demo import digits
-from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.model.exposure import ExposeRequest
-from meshkit.base.model.federation_state import ServiceFailover
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.config_entries import Intention
-from meshkit.mesh.federation import service_failover, user_intentions
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.install import mesh_releases
 from meshkit.services.expose import proxy_credentials, traffic_rules
 
-CREDENTIALS, NAMESPACE = Ref("Secret", "digits-mesh", "digits"), Ref("Namespace", "digits")
+NAMESPACE = Ref("Namespace", "digits")
 CALLER = Caller(ignore, lambda _: None, bytes, None, 60)
-OLD_TOKEN = "0a6f1c1e-3c0b-4b53-9a59-6d1c1f0e7a11"
 
 
 @pytest.fixture(params=["mesh", "official"])
@@ -51,23 +44,6 @@ def remove(world: FakeFederation) -> bool:
     return digits.remove(CALLER, connect(world))
 
 
-def install_old(world: FakeFederation) -> None:
-    """Create the objects of a demo with version 0.1 of the chart."""
-    context = connect(world)
-    official = context.federation.official
-    for dc, name in (("aks", digits.FRONTEND), ("aks", digits.BACKEND), ("eks", digits.BACKEND)):
-        context.kube[dc].apply(kubernetes.create_namespace("digits"))
-        context.helm(dc).install(name, "digits", mesh_releases.get_digits_chart(), {"inject": official}, "meshkit demo")
-    if not official:
-        accessor = uuid.uuid5(uuid.NAMESPACE_URL, f"meshkit:{context.state.identity().id}:digits")
-        context.consul("aks").write_token(OLD_TOKEN, str(accessor), {"Description": "meshkit: digits"})
-        for cluster in world.clusters.values():
-            metadata = {"name": CREDENTIALS.name, "namespace": "digits", "labels": kubernetes.MANAGED}
-            cluster.put({"kind": "Secret", "metadata": metadata})
-    user_intentions.write(context, Intention(digits.FRONTEND, digits.BACKEND, "allow"))
-    service_failover.write(context, ServiceFailover(digits.BACKEND, ("eks", "aks")))
-
-
 def interrupt(*_: object) -> None:
     raise MeshkitError("interrupted")
 
@@ -86,23 +62,6 @@ def test_install_and_remove(either: FakeFederation) -> None:
     assert remove(either) is False
     assert connect(either).federation.exposures == ()
     assert set(either.wan.store("aks").entries) == before
-
-
-@pytest.mark.parametrize("action", [install, remove])
-def test_old_demo_leaves_nothing_after_interruption(either: FakeFederation, monkeypatch, action) -> None:
-    install_old(either)
-    with monkeypatch.context() as patch:
-        patch.setattr(service_failover, "remove", interrupt)
-        with pytest.raises(MeshkitError, match="interrupted"):
-            action(either)
-
-    action(either)
-
-    context = connect(either)
-    assert bool(context.federation.exposures) is (action is install)
-    assert not [name for _, name in either.wan.store("aks").entries if name.startswith("digits")]
-    assert context.consul("aks").token(OLD_TOKEN) is None
-    assert all(cluster.find(CREDENTIALS) is None for cluster in either.clusters.values())
 
 
 def test_users_namespace_is_neither_used_nor_deleted(mesh: FakeFederation) -> None:
