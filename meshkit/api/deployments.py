@@ -13,7 +13,7 @@ from __future__ import annotations
 import shlex
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -67,61 +67,71 @@ def deploy(caller: Caller, choice: ReleaseChoice, request: DeployRequest, *, dry
     if request == DeployRequest(heal=True, heal_secrets=request.heal_secrets):
         return installed_releases.heal(caller, choice, secrets=request.heal_secrets, dry_run=dry_run)
     app = _read(choice, request)
+    with ExitStack() as stack:
+        sequence = _plan(caller, choice, request, app, stack)
+        results = [each.shown for each in sequence.steps] if dry_run else sequence.run()
+        if request.heal:
+            results += _heal(sequence, secrets=request.heal_secrets, dry_run=dry_run)
+        return tuple(results)
+
+
+def _plan(caller: Caller, choice: ReleaseChoice, request: DeployRequest, app: App, stack: ExitStack) -> ReleaseSequence:
+    """Plan all releases. The connections and the fetched charts last until ``stack`` closes."""
     overrides = release_values.combine(request.values, lambda text: caller.observe(Note(text)))
     settings = _read_settings(request)
     for text in app.notes:
         caller.observe(Note(text))
+    access = Access(caller, _complete_choice(choice, app), stack)
+    deployer = clients.open_deployer(caller.timeout_s)
+    scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="meshkit-")))
+
+    began = time.monotonic()
+    caller.observe(Started("plan"))
+    charts = call_each(lambda each: release_charts.fetch(deployer, each, app.folder, scratch), app.releases, limit=4)
+    federation_id = _read_federation_id(access) if any(each.expose for each in app.releases) else ""
+    found = access.select()
+    targets = TargetFactory(
+        found=found,
+        deployer=deployer,
+        overrides=overrides,
+        settings=settings,
+        adopt=request.adopt,
+        new_revision=request.new_revision,
+        federation_id=federation_id,
+    )
     is_narrowed = bool(choice.options)
-    choice = replace(
+    planner = Planner(found, targets, access.measure_latency, choice.skip_unreachable, is_narrowed)
+    sequence = ReleaseSequence(caller, planner, lambda plan: _add_traffic(access, plan, deployer))
+    for release, chart in zip(app.releases, charts, strict=True):
+        sequence.add(release, chart)
+
+    has_work = any(each.rollout.has_work for each in sequence.steps)
+    text = f"read {formatting.count(len(planner.found.session.clusters), 'cluster')}"
+    caller.observe(Finished("plan", time.monotonic() - began, changed=has_work, text=text))
+    return sequence
+
+
+def _complete_choice(choice: ReleaseChoice, app: App) -> ReleaseChoice:
+    """Return the choice with the clusters, the federation and the namespace of an app.yaml."""
+    return replace(
         choice,
         contexts=choice.contexts or app.contexts,
         tags=(*app.tags, *choice.tags),
         federation=choice.federation or app.federation,
         namespace=app.releases[0].namespace,
     )
-    with ExitStack() as stack:
-        access = Access(caller, choice, stack)
-        deployer = clients.open_deployer(caller.timeout_s)
-        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="meshkit-")))
-        began = time.monotonic()
-        caller.observe(Started("plan"))
-        charts = call_each(
-            lambda each: release_charts.fetch(deployer, each, app.folder, scratch), app.releases, limit=4
+
+
+def _heal(sequence: ReleaseSequence, *, secrets: bool, dry_run: bool) -> Iterator[Rollout]:
+    """Undo the changes by hand to each release. A dry run leaves out the clusters that its rollout would change."""
+    for plan in (each.rollout.plan for each in sequence.steps):
+        names = [name for name, each in plan.targets.items() if not (dry_run and each.needs_work)]
+        session = sequence.planner.found.open(plan.release.namespace, names)
+        healed = installed_releases.heal_release(
+            sequence.caller, session, plan.release.name, secrets=secrets, dry_run=dry_run
         )
-        federation_id = _read_federation_id(access) if any(each.expose for each in app.releases) else ""
-        found = access.select()
-        targets = TargetFactory(
-            found=found,
-            deployer=deployer,
-            overrides=overrides,
-            settings=settings,
-            adopt=request.adopt,
-            new_revision=request.new_revision,
-            federation_id=federation_id,
-        )
-        planner = Planner(found, targets, access.measure_latency, choice.skip_unreachable, is_narrowed)
-        sequence = ReleaseSequence(caller, planner, lambda plan: _add_traffic(access, plan, deployer))
-        for release, chart in zip(app.releases, charts, strict=True):
-            sequence.add(release, chart)
-        rollouts = [each.rollout for each in sequence.steps]
-        caller.observe(
-            Finished(
-                "plan",
-                time.monotonic() - began,
-                changed=any(each.has_work for each in rollouts),
-                text=f"read {formatting.count(len(planner.found.session.clusters), 'cluster')}",
-            )
-        )
-        results = [each.shown for each in sequence.steps] if dry_run else sequence.run()
-        for plan in (each.plan for each in rollouts if request.heal):
-            names = [name for name, each in plan.targets.items() if not (dry_run and each.needs_work)]
-            session = planner.found.open(plan.release.namespace, names)
-            healed = installed_releases.heal_release(
-                caller, session, plan.release.name, secrets=request.heal_secrets, dry_run=dry_run
-            )
-            if healed.clusters or not (dry_run and plan.waves):
-                results.append(healed)
-        return tuple(results)
+        if healed.clusters or not (dry_run and plan.waves):
+            yield healed
 
 
 def _read(choice: ReleaseChoice, request: DeployRequest) -> App:
@@ -157,17 +167,18 @@ def _read(choice: ReleaseChoice, request: DeployRequest) -> App:
             "expected the clusters to deploy to",
             "add --context or --tag, or clusters or tags in app.yaml. To list both, run: meshkit discover",
         )
-    if (request.parallel is not None and request.parallel < 1) or request.on_failure not in (
-        None,
-        *get_args(OnFailure),
-    ):
+    return replace(app, releases=[_apply_options(_apply_order(each, request), request) for each in chosen])
+
+
+def _apply_order(release: Release, request: DeployRequest) -> Release:
+    is_valid_number = request.parallel is None or request.parallel >= 1
+    if not is_valid_number or request.on_failure not in (None, *get_args(OnFailure)):
         raise UsageError("parallel or on_failure is out of range", "use 1 or more, and stop, rollback or continue")
     order: dict[str, object] = {
         key: value for key in ("canary", "parallel", "on_failure") if (value := getattr(request, key))
     }
     order |= {"waves": []} if request.canary or request.parallel else {}
-    releases = [each.model_copy(update={"rollout": each.rollout.model_copy(update=order)}) for each in chosen]
-    return replace(app, releases=[_apply_options(each, request) for each in releases])
+    return release.model_copy(update={"rollout": release.rollout.model_copy(update=order)})
 
 
 def _apply_options(release: Release, request: DeployRequest) -> Release:
