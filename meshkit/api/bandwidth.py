@@ -115,12 +115,7 @@ def _locate(session: AnySession, name: str, pod: str) -> Container:
 
 def _create_plan(federation: Federation, run: BandwidthRun) -> BandwidthReport:
     settings = run.settings
-    try:
-        known = prices.load(federation, run.price_file, run.prices)
-    except UsageError as error:
-        if error.text.startswith("--price "):
-            error.hint = f"follow this example: --price {settings.directions[0][0]}=0.09"
-        raise
+    known = prices.load(federation, run.price_file, run.prices)
     each_bytes = settings.test_bytes * len(settings.connections)
     return BandwidthReport(
         federation=federation.name,

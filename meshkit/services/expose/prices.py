@@ -114,7 +114,7 @@ def _read(path: Path | str, names: Sequence[str]) -> _File:
 
 
 def _parse_option(text: str, names: Sequence[str]) -> tuple[str, float]:
-    hint = f"follow this example: meshkit traffic --price {names[0]}=0.09"
+    hint = f"follow this example: --price {names[0]}=0.09"
     found = re.fullmatch(r"(.+)=([0-9]*\.?[0-9]+(?:e-[0-9]+)?)", text)
     if not found or float(found[2]) > MAX_PRICE:
         raise UsageError(f"--price {text}: expected CLUSTER=PRICE, with {_PRICE}", hint=hint)
