@@ -1,6 +1,6 @@
 """Create, update and render federations.
 
-``federate_request`` merges the arguments, mesh.yaml and the stored state into the desired state. ``federate`` then
+``read_desired_state`` merges the arguments, mesh.yaml and the stored state into one value. ``federate`` then
 completes it from the clusters, and shows the clusters and all that the update deletes. The user must confirm
 deletions, wider access, and clusters that a tag or a guess has selected. Only then does the run lock the federation
 and run its steps. A dry run calls only the plans of the same steps, and ``render`` returns the objects instead.
@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -61,49 +61,25 @@ from meshkit.services.expose import exposure_verification, proxy_config, proxy_n
 from meshkit.services.observer import observer_installation, observer_objects
 
 
-@dataclass(frozen=True)
-class FederateRequest:
-    """The arguments of ``federate_request``. ``shared`` is the passphrase for sharing the CA key."""
-
-    clusters: Sequence[str]
-    file: str
-    name: str
-    tags: Sequence[str]
-    gitops: bool
-    dns: bool
-    shared: bytes | None = field(repr=False)
-    canary: str
-    parallel: int
-    settings: Mapping[str, Any]
-    service_exports: bool | None = None
-    observer: bool | None = None
-
-
-def federate_request(caller: Caller, request: FederateRequest, *, dry_run: bool) -> Result:
-    """Join the clusters, or return the plan."""
-    found = _read_desired_state(caller, request)
-    return federate(
-        caller,
-        found,
-        canary=request.canary,
-        parallel=request.parallel,
-        shared=request.shared,
-        is_ambiguous=bool(request.tags or found.guessed),
-        dry_run=dry_run,
-    )
-
-
-def _read_desired_state(caller: Caller, request: FederateRequest) -> DesiredState:
-    if request.tags and (request.file or request.clusters):
+def read_desired_state(  # noqa: PLR0913 - the options of the command
+    caller: Caller, clusters: Sequence[str], *, tags: Sequence[str], file: str, name: str, settings: Mapping[str, Any]
+) -> DesiredState:
+    """Return the desired state of the named clusters, of the clusters with these tags, or of a mesh.yaml."""
+    if tags and (file or clusters):
         raise UsageError("--tag can't be combined with clusters or --file", "list all tags: meshkit discover")
-    clusters = request.clusters
-    if request.tags:
-        clusters = discovery.find_contexts(caller, request.tags, request.name, request.settings)
-    found = desired_state.read(caller, clusters, request.file, request.name, request.settings)
+    if tags:
+        clusters = discovery.find_contexts(caller, tags, name, settings)
+    return desired_state.read(caller, clusters, file, name, settings)
+
+
+def switch_features(
+    found: DesiredState, *, gitops: bool, dns: bool, service_exports: bool | None, observer: bool | None
+) -> DesiredState:
+    """Return the desired state with these features. None, and False for ``gitops`` and ``dns``, change nothing."""
     wanted = found.federation
-    wanted = replace(wanted, gitops=request.gitops or wanted.gitops, dns=request.dns or wanted.dns)
-    wanted = switch_observer(wanted, is_wanted=request.observer)
-    return replace(found, federation=switch_exports(wanted, is_wanted=request.service_exports))
+    wanted = replace(wanted, gitops=gitops or wanted.gitops, dns=dns or wanted.dns)
+    wanted = switch_observer(wanted, is_wanted=observer)
+    return replace(found, federation=switch_exports(wanted, is_wanted=service_exports))
 
 
 def federate(  # noqa: PLR0913 - the options of the command

@@ -165,22 +165,23 @@ class Fleet:
 
         if unknown := sorted(settings.keys() - Settings.__optional_keys__):
             raise TypeError(f"Fleet.federate() got an unexpected keyword argument {unknown[0]!r}")
-        request = federations.FederateRequest(
-            clusters=as_texts(clusters),
-            file=os.fspath(file),
-            name=name,
-            tags=as_pairs(tags),
-            gitops=gitops,
-            dns=dns,
-            service_exports=service_exports,
-            observer=observer,
-            shared=as_bytes(share_ca_key),
-            canary=canary,
-            parallel=parallel,
-            settings=settings,
-        )
+        selectors = as_pairs(tags)
+        shared = as_bytes(share_ca_key)
         with self._attend() as caller:
-            return federations.federate_request(caller, request, dry_run=dry_run)
+            found = federations.read_desired_state(
+                caller, as_texts(clusters), tags=selectors, file=os.fspath(file), name=name, settings=settings
+            )
+            return federations.federate(
+                caller,
+                federations.switch_features(
+                    found, gitops=gitops, dns=dns, service_exports=service_exports, observer=observer
+                ),
+                canary=canary,
+                parallel=parallel,
+                shared=shared,
+                is_ambiguous=bool(selectors or found.guessed),
+                dry_run=dry_run,
+            )
 
     def deploy(
         self,
@@ -263,11 +264,13 @@ class Fleet:
         self, *, contexts: Sequence[str] = (), tags: Mapping[str, str] | Sequence[str] = (), namespace: str = ""
     ) -> FederationState:
         """Return the problems of any clusters and their scheduled probes, like ``meshkit status --no-mesh``."""
-        from meshkit.api import plain_health
+        from meshkit.api import health_reports
         from meshkit.api.plain_clusters import ClusterChoice
 
         with self._attend() as caller:
-            return plain_health.read_plain_status(caller, ClusterChoice(as_texts(contexts), as_pairs(tags), namespace))
+            return health_reports.read_plain_status(
+                caller, ClusterChoice(as_texts(contexts), as_pairs(tags), namespace)
+            )
 
     def probe(
         self,

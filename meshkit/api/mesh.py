@@ -58,13 +58,10 @@ class Mesh:
 
     def check(self, *, deep: bool = False) -> CheckReport:
         """Run the health checks. ``deep`` also traces all paths and checks every service."""
-        if deep:
-            from meshkit.api.deep_checks import examine
-        else:
-            from meshkit.api.health_reports import check as examine
+        from meshkit.api import health_reports
 
         with self._read(partial=deep) as (_, context):
-            return examine(context)
+            return health_reports.check_deep(context) if deep else health_reports.check(context)
 
     def check_connectivity(self, *datacenters: str, file: File = "", dry_run: bool = False) -> ConnectivityReport:
         """Test real traffic between datacenters (default: all) in a scratch namespace, and then delete that namespace.
@@ -494,14 +491,10 @@ class Mesh:
         *,
         dry_run: bool,
     ) -> Result:
-        from meshkit.api import operation_results, traffic_steering
-        from meshkit.mesh.federation import runner
+        from meshkit.api import traffic_steering
 
         with self._connect_for_exposures() as (_, context):
-            steps = get_steps(traffic_steering.prepare(context, service, datacenter))
-            return operation_results.Result(
-                context.federation, (runner.run_dry if dry_run else runner.run)(context, steps)
-            )
+            return traffic_steering.steer(context, service, datacenter, get_steps, dry_run=dry_run)
 
     def _set_intention(self, source: str, destination: str, action: Action | None, *, dry_run: bool) -> bool:
         from meshkit.mesh.federation import user_intentions

@@ -41,12 +41,8 @@ def down(
       meshkit down -f mesh.yaml
       meshkit down -f mesh.yaml --allow-delete eks   # after you have removed it from the file
     """
-    from meshkit.api import deprovisioning
-
-    with terminal.attend(yes=execution.yes, timeout=execution.timeout) as caller:
-        result = deprovisioning.deprovision(
-            caller, file, allow_delete=allow_delete or (), force=force, dry_run=execution.dry_run
-        )
+    fleet = terminal.TerminalFleet(yes=execution.yes, timeout=execution.timeout)
+    result = fleet.deprovision(file, allow_delete=allow_delete or (), force=force, dry_run=execution.dry_run)
     lines = [f"deleted the cluster {each.datacenter}" for each in result.clusters]
     lines += [f"deleted {it.title} of {it.cluster}" for it in result.deletions if it.kind == "PersistentVolume"]
     lines += [f"removed {each.what} from {each.datacenter}" for each in result.changes]

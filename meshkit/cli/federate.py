@@ -127,11 +127,9 @@ def _join(
     order: RolloutOptions,
     execution: ExecutionOptions,
 ) -> None:
-    from meshkit.api import federations
-
     file = settings.ca_passphrase_file
-    request = federations.FederateRequest(
-        clusters=clusters,
+    result = terminal.TerminalFleet(yes=execution.yes, timeout=execution.timeout, passphrase_file=file).federate(
+        *clusters,
         file=settings.file,
         name=settings.federation,
         tags=tags,
@@ -139,13 +137,12 @@ def _join(
         dns=modes.dns,
         service_exports=modes.service_exports,
         observer=modes.observer,
-        shared=ask_passphrase(file, new=True) if modes.share_ca_key else None,
+        share_ca_key=ask_passphrase(file, new=True) if modes.share_ca_key else None,
         canary=order.canary,
         parallel=order.parallel,
-        settings=settings.given,
+        dry_run=execution.dry_run,
+        **settings.given,
     )
-    with terminal.attend(yes=execution.yes, timeout=execution.timeout, passphrase_file=file) as caller:
-        result = federations.federate_request(caller, request, dry_run=execution.dry_run)
     (print_plan if execution.dry_run else _print_result)(result, execution.output)
 
 

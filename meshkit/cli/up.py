@@ -64,12 +64,17 @@ def up(
       meshkit up -f mesh.yaml
       meshkit up -f mesh.yaml --allow-delete eks   # after a change of its region
     """
-    from meshkit.api import provisioning
     from meshkit.report import provision_output
 
-    options = provisioning.Options(allow_delete or (), clusters_only, force, execution.dry_run, skip_quota_check)
-    with terminal.attend(yes=execution.yes, timeout=execution.timeout, passphrase_file=ca_passphrase_file) as caller:
-        result = provisioning.provision(caller, file, options)
+    fleet = terminal.TerminalFleet(yes=execution.yes, timeout=execution.timeout, passphrase_file=ca_passphrase_file)
+    result = fleet.provision(
+        file,
+        allow_delete=allow_delete or (),
+        clusters_only=clusters_only,
+        force=force,
+        skip_quota_check=skip_quota_check,
+        dry_run=execution.dry_run,
+    )
     lines = ["the clusters are ready" if clusters_only else f"federation {result.federation} is ready"]
     for each in result.clusters:
         if each.action != "delete":
