@@ -11,7 +11,7 @@ import pytest
 from fakes.federation import OFFICIAL
 from meshkit import __version__
 from meshkit.deploy.helm_releases import get_charts_directory
-from meshkit.mesh.federation.charts.light import source as light_source
+from meshkit.mesh.federation.charts import light_chart
 from meshkit.mesh.federation.install import mesh_releases
 
 OTHER_VERSIONS = pytest.mark.parametrize("other", ["0.1.0", "99.0.0"], ids=["earlier", "later"])
@@ -43,7 +43,7 @@ def test_included_charts_are_replaced_once(meshkit, world, monkeypatch, tmp_path
     folder = copy_charts(tmp_path / "charts", other)
     with monkeypatch.context() as patch:
         patch.setattr(mesh_releases, "get_charts_directory", lambda: folder)
-        patch.setattr(light_source, "get_charts_directory", lambda: folder)
+        patch.setattr(light_chart, "get_charts_directory", lambda: folder)
         federate(meshkit, world, "--chart", "light")
     assert get_versions(world, "consul") == {other}
     assert meshkit("status").code == 0
@@ -73,7 +73,7 @@ def test_official_chart_is_left_alone(meshkit, world, monkeypatch, tmp_path, oth
     folder = copy_charts(tmp_path / "charts", other)
     with monkeypatch.context() as patch:
         patch.setattr(mesh_releases, "get_charts_directory", lambda: folder)
-        patch.setattr(light_source, "get_charts_directory", lambda: folder)
+        patch.setattr(light_chart, "get_charts_directory", lambda: folder)
         federate(meshkit, world, "--chart", str(OFFICIAL))
 
     assert federate(meshkit, world) == [["mesh-probe"]] * 2

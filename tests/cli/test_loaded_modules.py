@@ -23,7 +23,7 @@ from meshkit.cli import app
 try:
     app.main()
 except SystemExit:
-    import meshkit.mesh.federation.charts.light.chart  # commands load the chart when they find Consul
+    import meshkit.mesh.federation.charts.light_chart  # commands load the chart when they find Consul
     print(*sys.modules)
 """
 UNUSED_BY_ALL = {

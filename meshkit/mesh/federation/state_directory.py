@@ -389,7 +389,7 @@ class State:
 
 # The rotations that keep old and new secrets in the state while they run.
 GOSSIP_ROTATION = "gossip-key"
-TOKEN_ROTATION = "tokens"
+TOKEN_ROTATION = "tokens"  # noqa: S105 - the name of a rotation
 CA_ROTATION = "ca"
 
 MESH_CA_ROTATION = "mesh-ca"

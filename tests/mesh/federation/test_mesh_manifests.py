@@ -7,7 +7,7 @@ import pytest
 from meshkit.base.model.federation import Datacenter
 from meshkit.mesh.consul.consul_names import TOKENS
 from meshkit.mesh.federation import mesh_manifests
-from meshkit.mesh.federation.charts.light.chart import LIGHT
+from meshkit.mesh.federation.charts.light_chart import LIGHT
 from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
 from meshkit.mesh.federation.state_files import TOKEN_NAMES, FederationSecrets
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token

@@ -17,7 +17,7 @@ def get_chart(federation: Federation) -> ConsulChart:
         from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL  # noqa: PLC0415 - for a fast start
 
         return OFFICIAL
-    from meshkit.mesh.federation.charts.light.chart import LIGHT  # noqa: PLC0415 - for a fast start
+    from meshkit.mesh.federation.charts.light_chart import LIGHT  # noqa: PLC0415 - for a fast start
 
     return LIGHT
 

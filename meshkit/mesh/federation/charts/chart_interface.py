@@ -1,14 +1,17 @@
 """Define what meshkit needs to know about a Consul chart.
 
 A ``ConsulChart`` has plain facts, such as its workloads, and one protocol for each subject in which the charts behave
-differently. A module implements a protocol if it has a function for each method. mypy checks this where the chart is
-assembled.
+differently. The official chart implements each protocol with a module that has a function for each method. mypy checks
+this where the chart is assembled.
+
+Many methods concern an injector, a controller, CRDs or Jobs. Their defaults fit a chart that has none of these, and the
+light chart inherits them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -42,9 +45,11 @@ class Source(Protocol):
 
     def find_download(self, federation: Federation, /) -> tuple[str, str] | None:
         """Return the chart's repository and version, or None if the chart is a local file."""
+        return None
 
     def download(self, context: Context, datacenter: Datacenter, /) -> None:
         """Download a datacenter's chart if it is missing. Raise MeshkitError if it is not the expected chart."""
+        return
 
 
 class HelmValues(Protocol):
@@ -58,6 +63,7 @@ class HelmValues(Protocol):
 
         Apply each object before requesting the next one, because ``read`` may be asked for an earlier object.
         """
+        return ()
 
     def count_pods(self, datacenter: Datacenter, /) -> Mapping[str, int]:
         """Return the number of pods for each part in ``Pods.requests``."""
@@ -83,27 +89,34 @@ class Preflight(Protocol):
 
     def list_permissions(self, namespace: str, /) -> Sequence[Permission]:
         """Return the permissions that the chart needs in addition to those of every federation."""
+        return ()
 
     def check_platform_permissions(self, datacenter: Datacenter, refused: Sequence[str], /) -> Iterable[MeshkitError]:
         """Return an error if the chart needs the platform's resources that the credentials can't create."""
+        return ()
 
     def create_notes(self, federation: Federation, datacenter: Datacenter, kubernetes: str, /) -> Iterable[Note]:
         """Return notes about the chart on a datacenter's platform and version of Kubernetes."""
 
     def check_values(self, context: Context, reachable: Sequence[Datacenter], /) -> Sequence[MeshkitError]:
         """Return the problems of all datacenters' values that show without rendering the chart."""
+        return ()
 
     def check_rendering(self, context: Context, datacenter: Datacenter, is_installed: Callable[[], bool], /) -> None:
         """Raise MeshkitError if the chart is unavailable, or can't be rendered and installed with the values."""
+        return
 
     def find_stale(self, context: Context, datacenters: Sequence[Datacenter], /) -> StaleFindings:
         """Return what earlier installations have left in these clusters."""
+        return StaleFindings()
 
     def find_obstacles(self, kube: Kube, datacenter: Datacenter, /) -> Iterable[MeshkitError]:
         """Return the problems of ``find_stale`` for a cluster outside a federation, without running helm."""
+        return ()
 
     def delete_stale(self, context: Context, /) -> None:
         """Delete the unused objects of earlier installations that contain no data."""
+        return
 
     def plan_network_test(self, context: Context, /) -> tuple[Change, ...]:
         """Return what ``run_network_test`` tests and deletes."""
@@ -117,12 +130,15 @@ class PodWebhook(Protocol):
 
     def check_versions(self, context: Context, versions: Mapping[str, str], /) -> Iterable[MeshkitError]:
         """Return an error for each new cluster whose version of Kubernetes can't limit the webhook."""
+        return ()
 
     def plan(self, context: Context, /) -> tuple[Change, ...]:
         """Return a change for each cluster in which all pods depend on the webhook."""
+        return ()
 
     def act(self, context: Context, /) -> None:
         """Limit the installed webhooks to pods that ask for a sidecar."""
+        return
 
 
 class Installation(Protocol):
@@ -133,15 +149,19 @@ class Installation(Protocol):
 
     def wait_for_jobs(self, context: Context, task: str, datacenter: Datacenter, /) -> None:
         """Wait until Helm and the chart's Jobs have ended."""
+        return
 
     def watch_pods(self, context: Context, datacenters: Sequence[Datacenter], /) -> Context:
         """Return a context whose waits also watch the pods on which these datacenters' other pods depend."""
+        return context
 
     def finish_start(self, context: Context, task: str, datacenter: Datacenter, workload: Workload, /) -> None:
         """Remove what keeps a workload from working after it has become ready."""
+        return
 
     def list_clients(self, context: Context, datacenter: Datacenter, /) -> Iterable[Workload]:
         """Return the workloads that read the CA and log in only when they start, in the order of their restart."""
+        return ()
 
 
 class GatewayRegistration(Protocol):
@@ -149,21 +169,27 @@ class GatewayRegistration(Protocol):
 
     def wait_for_sidecars(self, context: Context, task: str, datacenter: Datacenter, /) -> None:
         """Wait until sidecars would notice a new gateway."""
+        return
 
     def register_starting(self, context: Context, datacenter: Datacenter, starting: Sequence[Pod], old: Pod, /) -> None:
         """Give the new pods the catalog entries that they need to become ready."""
+        return
 
     def hand_over(self, context: Context, datacenter: Datacenter, /) -> None:
         """Leave the catalog entries of the ready new pods to the chart again."""
+        return
 
     def deregister(self, context: Context, task: str, datacenter: Datacenter, old: Pod, /) -> None:
         """Wait until the catalog no longer has an old pod that has left its Services."""
+        return
 
     def list_abandoned(self, context: Context, datacenter: Datacenter, /) -> Sequence[Pod]:
         """Return the pods that an interrupted run has not handed over."""
+        return ()
 
     def delete_unused_tokens(self, context: Context, datacenter: Datacenter, /) -> None:
         """Delete the tokens of gateway pods that are gone, unless Consul is unreachable."""
+        return
 
 
 class ConfigEntries(Protocol):
@@ -174,12 +200,14 @@ class ConfigEntries(Protocol):
 
     def wait_until_writable(self, context: Context, task: str, /) -> None:
         """Wait until the store of a new primary accepts writes. Its servers already have a leader."""
+        return
 
     def describe_editing(self, federation: Federation, destination: str, /) -> str:
         """Return a sentence with the command that leads to a destination's intentions."""
 
     def create_manifests(self, datacenter: Datacenter, entries: Iterable[Entry], /) -> tuple[Manifest, ...]:
         """Return the objects with which GitOps can apply config entries, or nothing if the chart has none."""
+        return ()
 
 
 class ApplicationPods(Protocol):
@@ -190,15 +218,19 @@ class ApplicationPods(Protocol):
 
     def report_old_sidecars(self, context: Context, /) -> None:
         """Tell the user which effect an upgrade has on running pods."""
+        return
 
     def plan_restarts(self, context: Context, /, *, has_new_ca: bool) -> tuple[Change, ...]:
         """Return the pods that the user must restart for a new CA."""
+        return ()
 
     def require_new_ca(self, context: Context, datacenters: Sequence[Datacenter], /) -> None:
         """Raise MeshkitError if pods would reject certificates from the new CA of an unfinished rotation."""
+        return
 
     def report_old_ca(self, context: Context, /) -> None:
         """Tell the user if pods still trust a revoked CA."""
+        return
 
 
 class Upgrades(Protocol):
@@ -220,11 +252,13 @@ class Upgrades(Protocol):
 
     def complete(self, federation: Federation, target: UpgradeTarget, /) -> Federation:
         """Return the federation after the upgrade of all datacenters."""
+        return federation
 
     def check_changes(
         self, federation: Federation, known: Federation, installed: Collection[str], /
     ) -> Iterable[UsageError]:
         """Return errors if ``federate`` would upgrade Consul in the ``installed`` datacenters through another chart."""
+        return ()
 
 
 class ServerTokens(Protocol):
@@ -232,9 +266,11 @@ class ServerTokens(Protocol):
 
     def replace(self, context: Context, task: str, /) -> None:
         """Make the restarted servers use one of meshkit's current tokens instead."""
+        return
 
     def delete(self, consul: Consul, /) -> None:
         """Delete these tokens in the primary."""
+        return
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -250,21 +286,25 @@ class Restore(Protocol):
 
     def describe_outage(self, datacenter: Datacenter, /) -> str:
         """Return a warning about requests that fail during a restore in a running cluster, or an empty string."""
+        return ""
 
     def keep_access(
         self, context: Context, datacenter: Datacenter, saved: Federation, /
     ) -> AbstractContextManager[None]:
         """Surround the loading of a snapshot of ``saved``, so that only the current datacenters have access."""
+        return nullcontext()
 
     def adapt_data(
         self, context: Context, datacenter: Datacenter, saved_at: datetime, actions: RestoreActions, /
     ) -> AbstractContextManager[None]:
         """Surround the restart of the servers, so that the restored data fits the pods that run now."""
+        return nullcontext()
 
     def create_steps(
         self, federation: Federation, datacenter: Datacenter, actions: RestoreActions, /
     ) -> Sequence[Step[Context]]:
         """Return the steps that the other datacenters need after the restore of a datacenter."""
+        return ()
 
 
 class Removal(Protocol):
@@ -272,24 +312,31 @@ class Removal(Protocol):
 
     def list_deletions(self, context: Context, datacenter: Datacenter, /) -> Iterable[Deletion]:
         """Return the data that meshkit deletes in addition to the release."""
+        return ()
 
     def check_crds(self, context: Context, datacenters: Iterable[Datacenter], /) -> None:
         """Raise MeshkitError if other controllers need CRDs that Helm would delete."""
+        return
 
     def delete_custom_resources(self, context: Context, datacenter: Datacenter, /, *, has_primary: bool) -> None:
         """Delete the resources that depend on the datacenter's Consul, and wait until they are gone."""
+        return
 
     def delete_remaining(self, context: Context, datacenter: Datacenter, /) -> None:
         """Delete what the chart's Jobs and programs have left after ``helm uninstall``."""
+        return
 
     def find_leftovers(self, kube: Kube, datacenter: Datacenter, /) -> Iterable[str]:
         """Return those objects as kind/name if they still exist."""
+        return ()
 
     def describe_cluster_objects(self, kube: Kube, /) -> str:
         """Return the text for the chart's objects outside its namespace, or an empty string if there are none."""
+        return ""
 
     def revoke_logins(self, context: Context, name: str, /) -> None:
         """Keep the pods of a removed datacenter from logging in to the primary."""
+        return
 
 
 @dataclass(frozen=True, kw_only=True)

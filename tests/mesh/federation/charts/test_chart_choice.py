@@ -12,7 +12,7 @@ import pytest
 import meshkit
 from fakes.federation import described
 from meshkit.mesh.federation.charts.chart_choice import get_chart
-from meshkit.mesh.federation.charts.light.chart import LIGHT
+from meshkit.mesh.federation.charts.light_chart import LIGHT
 from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL
 
 SOURCE = Path(meshkit.__file__).parent
@@ -78,7 +78,7 @@ def test_only_charts_and_exceptions_ask_for_chart():
         "federation.chart == OFFICIAL_CHART",
         "federation.chart in ('', 'light')",
         "from meshkit.mesh.federation.charts.official.official_chart import OFFICIAL",
-        "from meshkit.mesh.federation.charts import light",
+        "from meshkit.mesh.federation.charts import light_chart",
     ],
 )
 def test_question_is_recognized(code):

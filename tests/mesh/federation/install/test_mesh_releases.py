@@ -14,7 +14,7 @@ from meshkit.base.kubernetes import create_release_labels
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.federation.charts.light.chart import LIGHT
+from meshkit.mesh.federation.charts.light_chart import LIGHT
 from meshkit.mesh.federation.install import mesh_releases
 
 ADDRESSES = {"aks": "203.0.113.1", "eks": "203.0.113.2"}

@@ -15,7 +15,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul.pod_placement import Placement
-from meshkit.mesh.federation.charts.light.chart import LIGHT
+from meshkit.mesh.federation.charts.light_chart import LIGHT
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import default_settings
 from meshkit.mesh.federation.preflight import cluster_facts, cluster_requirements, node_capacity

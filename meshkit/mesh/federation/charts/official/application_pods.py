@@ -17,9 +17,14 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.federation.charts.official import pod_webhook
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.pki import certs
+
+ANNOTATION = "consul.hashicorp.com/connect-inject"
+
+# The texts that Go's strconv.ParseBool accepts. The injector refuses pods with other values of the annotation.
+TRUE = ("1", "t", "T", "true", "TRUE", "True")
+FALSE = ("0", "f", "F", "false", "FALSE", "False")
 
 API_GATEWAY_LABEL = "gateway.consul.hashicorp.com/managed"
 STATUS_LABEL = "consul.hashicorp.com/connect-inject-status"
@@ -121,7 +126,7 @@ def _find_without_sidecar(context: Context, dc: Datacenter) -> list[ApplicationP
     names = [
         Ref("Pod", metadata["name"], metadata["namespace"])
         for metadata in listed
-        if (metadata.get("annotations") or {}).get(pod_webhook.ANNOTATION) in pod_webhook.TRUE
+        if (metadata.get("annotations") or {}).get(ANNOTATION) in TRUE
         and STATUS_LABEL not in (metadata.get("labels") or {})
     ]
     return [ApplicationPod(dc, pod) for pod in map(kube.get, names) if pod and _is_active(pod)]

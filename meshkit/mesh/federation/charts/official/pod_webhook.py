@@ -26,17 +26,13 @@ from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.consul.consul_names import INJECTOR
 from meshkit.mesh.federation import markers, mesh_components
+from meshkit.mesh.federation.charts.official.application_pods import ANNOTATION, FALSE, TRUE
 from meshkit.mesh.federation.context import Context
 
 # The kind of the object INJECTOR, and the name of its webhook for pods.
 KIND = "MutatingWebhookConfiguration"
 NAME = f"{INJECTOR}.consul.hashicorp.com"
 
-ANNOTATION = "consul.hashicorp.com/connect-inject"
-
-# The texts that Go's strconv.ParseBool accepts. The injector refuses pods with other values of the annotation.
-TRUE = ("1", "t", "T", "true", "TRUE", "True")
-FALSE = ("0", "f", "F", "false", "FALSE", "False")
 
 MINIMUM_VERSION = (1, 28)
 """The first Kubernetes version that evaluates ``matchConditions`` by default. Older versions drop the field."""
