@@ -17,6 +17,7 @@ import urllib3
 from urllib3.connection import HTTPConnection
 
 from meshkit.base.errors import UsageError
+from meshkit.base.protocols.proxy_exceptions import LOOPBACK, is_exempt
 from meshkit.clusters.backends import tls_connections
 from meshkit.clusters.backends.tls_connections import SocksError
 
@@ -38,7 +39,9 @@ def choose(server: str, proxy_url: str) -> str:
     """
     target = urlsplit(server)
     variables = getproxies_environment()
-    url = proxy_url or ("" if _is_excluded(target, variables.get("no", "")) else variables.get(target.scheme, ""))
+    exceptions = f"{LOOPBACK},{variables.get('no', '')}"
+    is_direct = is_exempt(target.hostname or "localhost", exceptions, port=get_port(target), like_go=True)
+    url = proxy_url or ("" if is_direct else variables.get(target.scheme, ""))
     if not url:
         return ""
     with suppress(ValueError):  # its text can contain the password
@@ -49,20 +52,6 @@ def choose(server: str, proxy_url: str) -> str:
         f"{'proxy-url in the kubeconfig' if proxy_url else f'{target.scheme.upper()}_PROXY'} is not a valid proxy URL",
         hint="use a URL such as http://HOST:PORT or socks5://USER:PASSWORD@HOST:PORT",
     )
-
-
-def _is_excluded(target: SplitResult, no_proxy: str) -> bool:
-    """Return whether a server is on this machine or matches NO_PROXY, as in Go's package httpproxy."""
-    host = target.hostname or "localhost"
-    port = get_port(target)
-    for entry in ("localhost", "127.0.0.0/8", "::1", *no_proxy.lower().replace(" ", "").split(",")):
-        with suppress(ValueError):
-            if ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False):
-                return True
-        name = entry.removesuffix(f":{port}").strip("[]").removeprefix("*")
-        if entry == "*" or (name and (host == name or host.endswith(f".{name.removeprefix('.')}"))):
-            return True
-    return False
 
 
 def get_port(url: SplitResult) -> int:

@@ -7,9 +7,10 @@ import socket
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 from urllib.parse import unquote, urlsplit
 
+from meshkit.base.protocols.proxy_exceptions import is_exempt
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.transport.logins import Login, format_basic
 
@@ -62,7 +63,7 @@ class Route(DirectRoute):
 
     def find_proxy(self, host: str, scheme: str = "https") -> Proxy | None:
         """Return the proxy for a host, or None. ``scheme`` selects the variable."""
-        if not self.proxy or _is_listed(host, ",".join(self.no_proxy)):
+        if not self.proxy or is_exempt(host, ",".join(self.no_proxy)):
             return None
         url = read_proxy_variable(host, scheme) if self.proxy == ENVIRONMENT else self.proxy
         proxy = _parse_proxy(url)
@@ -73,7 +74,7 @@ class Route(DirectRoute):
 
 def read_proxy_variable(host: str, scheme: str) -> str:
     """Return the URL of the proxy that the environment names for a host, or an empty string."""
-    if _is_listed(host, _read_variable("no_proxy")):
+    if is_exempt(host, _read_variable("no_proxy")):
         return ""
     url = _read_variable(f"{scheme}_proxy") or _read_variable("all_proxy")
     return f"http://{url}" if url and "://" not in url else url
@@ -90,15 +91,3 @@ def _parse_proxy(url: str) -> Proxy | None:
             login = format_basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
             return Proxy(parts.hostname, parts.port or 80, login)
     return None
-
-
-def _is_listed(host: str, entries: str) -> bool:
-    """Return whether a host is within one of the domains or networks, as for curl's ``--noproxy``."""
-    name = f".{host.lower().rstrip('.')}"
-    for entry in entries.replace(",", " ").split():
-        with suppress(ValueError):
-            if ip_address(host) in ip_network(entry, strict=False):
-                return True
-        if entry == "*" or name.endswith(f".{entry.lower().strip('*.')}"):
-            return True
-    return False

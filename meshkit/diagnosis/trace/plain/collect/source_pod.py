@@ -21,6 +21,7 @@ from meshkit.base.kubernetes import (
     kubectl,
     secret_text,
 )
+from meshkit.base.protocols.proxy_exceptions import LOOPBACK, is_exempt
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import (
     STAND_IN_LABEL,
@@ -30,7 +31,7 @@ from meshkit.diagnosis.trace.plain.collect.cluster_objects import (
     get_controller,
 )
 from meshkit.diagnosis.trace.plain.collect.source_access import find_reusable
-from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target, is_in_range
+from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.service_meshes import find_init_container, get_application
 
 APP_LABELS = ("app.kubernetes.io/name", "app")
@@ -148,8 +149,7 @@ def find_proxy(environment: Mapping[str, str], target: Target, scheme: str) -> P
     """Return the proxy for a request, like Go and curl. Raise MeshkitError if it is not an HTTP proxy."""
     value = environment.get(f"{scheme}_proxy") or environment.get(f"{scheme.upper()}_PROXY", "")
     exceptions = environment.get("no_proxy") or environment.get("NO_PROXY", "")
-    entries = ["localhost", "127.0.0.0/8", "::1", *exceptions.lower().replace(",", " ").split()]
-    if not value or any(_is_excepted(target, entry) for entry in entries):
+    if not value or is_exempt(target.host, f"{LOOPBACK},{exceptions}", port=target.port):
         return None
     with suppress(ValueError):
         url = urlsplit(value if "://" in value else f"http://{value}")
@@ -157,8 +157,3 @@ def find_proxy(environment: Mapping[str, str], target: Target, scheme: str) -> P
             login = unquote(f"{url.username}:{url.password or ''}") if url.username else ""
             return Proxy(url.hostname, url.port or 80, base64.b64encode(login.encode()).decode())
     raise MeshkitError(f"{scheme.upper()}_PROXY is not a complete http:// URL, so the requests bypass the proxy")
-
-
-def _is_excepted(target: Target, entry: str) -> bool:
-    domain = entry.removesuffix(f":{target.port}").lstrip("*").strip(".")
-    return entry == "*" or f".{target.host.rstrip('.')}".endswith(f".{domain}") or is_in_range(target.host, entry)
