@@ -27,7 +27,9 @@ SEARCHED_BYTES = 65_536
 MAX_LOCATION = 2048
 TLS_ALERT = b"\x15\x03"
 MARKERS = {
-    trace_messages.WANTS_TLS: rb"(?s)^\S+ 400.*(sent to HTTPS port|request to an HTTPS server|SSL-enabled|requires TLS)",
+    trace_messages.WANTS_TLS: (
+        rb"(?s)^\S+ 400.*(sent to HTTPS port|request to an HTTPS server|SSL-enabled|requires TLS)"
+    ),
     trace_messages.MESH_DENIED: rb"(?s)^\S+ 403.*(RBAC: access denied|l5d-proxy-error)",
     trace_messages.UPSTREAM_FAILED: rb"(?s)^\S+ 50.*(upstream connect error|no healthy upstream|l5d-proxy-error)",
 }

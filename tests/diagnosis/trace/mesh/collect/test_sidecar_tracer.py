@@ -25,12 +25,12 @@ from meshkit.clusters.backends.client_protocols import Consul, Ref, Reply
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.collect import path_probes, sidecar_tracer, tagged_request
+from meshkit.diagnosis.trace.mesh.collect import consul_view_reader, path_probes, sidecar_tracer, tagged_request
 from meshkit.diagnosis.trace.mesh.collect.path_probes import CLUSTER_NAME
 from meshkit.diagnosis.trace.mesh.collect.sidecar_tracer import Trace
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import API_SERVER, CONSUL, TAGGED_REQUEST, Evidence
-from meshkit.mesh.consul import consul_names
+from meshkit.mesh.consul import consul_names, envoy_admin
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
 
 
@@ -114,10 +114,10 @@ def test_request_contains_tag_and_path(shop: Shop) -> None:
 def test_counters_include_only_increases_during_the_request(shop: Shop) -> None:
     pages = shop.cluster("aks").loopback.admin["backend"]
     name = "cluster.local_app.upstream_cx_total"
-    pages[envoy.envoy.STATS] = envoy.stats({name: 41})
+    pages[envoy_admin.STATS] = envoy.stats({name: 41})
 
     def count() -> None:
-        pages[envoy.envoy.STATS] = envoy.stats({name: 42})
+        pages[envoy_admin.STATS] = envoy.stats({name: 42})
 
     shop.cluster("eks").loopback.counted = count
     seen = shop.trace()
@@ -480,7 +480,7 @@ def test_trace_names_the_instance_that_received_the_request(shop: Shop) -> None:
     sidecars.append(deepcopy(sidecars[0]))
     sidecars[1]["Service"]["Address"] = "10.25.0.6"
     pages = cluster.loopback.admin["second"] = dict(cluster.loopback.admin["backend"])
-    received = {envoy.envoy.STATS: envoy.stats({"cluster.local_app.upstream_cx_tx_bytes_total": 90})}
+    received = {envoy_admin.STATS: envoy.stats({"cluster.local_app.upstream_cx_tx_bytes_total": 90})}
     shop.cluster("eks").loopback.counted = lambda: pages.update(received)
 
     seen = shop.trace()
@@ -496,7 +496,7 @@ def test_trace_names_the_gateway_that_forwarded_the_request(shop: Shop) -> None:
     pod = deepcopy(cluster.get(Ref("Pod", first, "consul")) or {})
     cluster.put(pod | {"metadata": {"name": "second", "namespace": "consul", "labels": pod["metadata"]["labels"]}})
     pages = cluster.loopback.admin["second"] = dict(cluster.loopback.admin[first])
-    forwarded = {envoy.envoy.STATS: envoy.stats({f"cluster.{NEAR}.upstream_cx_total": 1})}
+    forwarded = {envoy_admin.STATS: envoy.stats({f"cluster.{NEAR}.upstream_cx_total": 1})}
     cluster.loopback.counted = lambda: pages.update(forwarded)
 
     gateway = shop.trace().source.gateway
@@ -506,7 +506,7 @@ def test_trace_names_the_gateway_that_forwarded_the_request(shop: Shop) -> None:
 
 
 def test_consul_view_that_ends_after_deadline_is_kept(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
-    read_view = sidecar_tracer.control_plane.read_view
+    read_view = consul_view_reader.read_view
 
     def read_late(*arguments: Any) -> Any:
         time.sleep(sidecar_tracer.MIN_STEP_S + 0.2)  # the deadline of the other calls uses the real clock
@@ -514,6 +514,6 @@ def test_consul_view_that_ends_after_deadline_is_kept(shop: Shop, monkeypatch: p
 
     monkeypatch.setattr(sidecar_tracer, "READ_END_S", 0.0)
     monkeypatch.setattr(sidecar_tracer, "GRACE_S", 600.0)
-    monkeypatch.setattr(sidecar_tracer.control_plane, "read_view", read_late)
+    monkeypatch.setattr(consul_view_reader, "read_view", read_late)
 
     assert shop.trace().source.consul is not None
