@@ -7,7 +7,7 @@ from functools import partial
 
 from meshkit.api.operation_results import Result
 from meshkit.clusters.concurrent_calls import Call, call_all
-from meshkit.clusters.steps import Step
+from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import node_loss, runner
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import export_reader
