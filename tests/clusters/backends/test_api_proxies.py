@@ -44,7 +44,9 @@ class Tunnel(socketserver.StreamRequestHandler):
         return int(lines[0].split()[1].rpartition(b":")[2]) if is_known else 0
 
     def _accept_socks(self) -> int:
-        self._read_field()
+        if b"\2" not in self._read_field():
+            self.wfile.write(b"\5\xff")
+            return 0
         self.wfile.write(b"\5\2")
         self.rfile.read(1)
         is_known = self._read_field() + b":" + self._read_field() == LOGIN
@@ -129,6 +131,21 @@ def test_wrong_password_is_reported_but_not_shown(
         kube.version()
     assert ("407" if scheme == "http" else "rejected the user or the password") in raised.value.detail
     assert "canary" not in raised.value.message + raised.value.detail
+
+
+def test_missing_socks_login_is_reported(tmp_path: Path, authority: CertificateFiles, address: str) -> None:
+    with pytest.raises(UnreachableError, match="through the proxy") as raised:
+        connect(tmp_path, "https://127.0.0.1:1", authority, f"socks5://{address}").version()
+    assert raised.value.detail == "the proxy requires a login"
+
+
+def test_stopped_socks_proxy_is_reported(tmp_path: Path, authority: CertificateFiles) -> None:
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        kube = connect(tmp_path, "https://127.0.0.1:1", authority, f"socks5://127.0.0.1:{unused.getsockname()[1]}")
+        with pytest.raises(UnreachableError, match="through the proxy") as raised:
+            kube.version()
+    assert raised.value.detail == "connection refused"
 
 
 @pytest.mark.parametrize(
