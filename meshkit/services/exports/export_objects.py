@@ -59,7 +59,7 @@ DEFINITIONS = {kind: Ref(CRD, f"{KINDS[kind][1]}.{GROUP}") for kind in ("Service
 
 def create_definitions() -> list[Manifest]:
     """Return the CRDs of ServiceExport and ServiceImport."""
-    described = yaml.safe_load(Path(__file__).with_suffix(".yaml").read_text(encoding="utf-8"))
+    described = yaml.safe_load(Path(__file__).with_name("definitions.yaml").read_text(encoding="utf-8"))
     return [_create_definition(kind, described[kind]) for kind in DEFINITIONS]
 
 

@@ -5,14 +5,10 @@ found. Commands wait on it after a change, and checks and traces evaluate it wit
 derives its metrics from the same page with the same functions, so that metrics and commands report the same codes.
 """
 
-from __future__ import annotations
-
+# Without the import of annotations, TypedDict can tell which keys are required.
 from typing import NotRequired, TypedDict
 
 from meshkit.services.expose.pod.hop_series import Series
-
-# Without the import of annotations, TypedDict can tell which keys are required.
-
 
 FAILING_SHARE = 0.2
 MIN_FAILURES = 3
