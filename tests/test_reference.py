@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Container, Iterator, Mapping
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,8 @@ import typer
 from pydantic.fields import FieldInfo
 from typer.testing import CliRunner
 
+import meshkit
+from compatibility.python_methods import METHODS, WITHOUT_METHOD
 from fakes import evidence
 from meshkit.base.config import units
 from meshkit.base.config.schema_base import SchemaModel
@@ -66,6 +69,15 @@ def _render_command(command: Any, path: tuple[str, ...]) -> Iterator[str]:
         context = command.context_class(command)
         for name in command.list_commands(context):
             yield from _render_command(command.get_command(context, name), (*path, name))
+
+
+def _render_methods(_: str) -> str:
+    lines = ["| Command | Method | Without a federation | Returns |", "|---|---|---|---|"]
+    for command, (method, *others) in METHODS.items():
+        returned = attrgetter(method)(meshkit).__annotations__["return"]
+        lines.append(f"| `{command}` | `{method}` | {', '.join(f'`{name}`' for name in others)} | `{returned}` |")
+    without = ", ".join(f"`{command}`" for command in WITHOUT_METHOD)
+    return "\n".join([*lines, "", f"These commands have no method: {without}.", ""])
 
 
 def _render_causes(_: str) -> str:
@@ -190,6 +202,7 @@ def _render_mechanisms(_: str) -> str:
 GENERATORS: Mapping[str, Callable[[str], str]] = {
     "trace-example": _render_trace_example,
     "commands": _render_commands,
+    "python-methods": _render_methods,
     "checks": _render_checks,
     "causes": _render_causes,
     "errors": _render_errors,

@@ -23,17 +23,26 @@ from meshkit.base.process import invocation, operating_system
 from meshkit.cli import console
 from meshkit.cli.command_classes import Group
 
+FIRST_STEPS = {
+    "demo": "Try meshkit on this machine, without clusters of your own.",
+    "federate": "Join your clusters into one mesh.",
+    "expose": "Let one cluster call a Service in another one.",
+    "status": "Show whether everything works.",
+    "trace": "Find out why a call fails.",
+}
+"""The commands that a new user needs, in their order. The help lists them first, and again in their groups."""
+
 GROUPS = {
     "Create a mesh": {
         "discover": "List the clusters in your kubeconfigs and show which ones can join a federation.",
         "init": "Print a mesh.yaml for new clusters or for the existing federation.",
         "up": "Create the clusters of a mesh.yaml, join them and install its applications.",
-        "federate": "Join clusters into one Consul service mesh and verify that requests cross it.",
+        "federate": "Join clusters into one Consul service mesh, and optionally turn on ServiceExports.",
         "render": "Print the Helm values and objects that federate would install, or write files for GitOps.",
     },
     "Run applications across clusters": {
         "deploy": "Roll out Helm charts to many clusters, and keep requests away from bad releases.",
-        "expose": "Make a Kubernetes Service available in other clusters.",
+        "expose": "Make a Kubernetes Service available in other clusters. Teams can use ServiceExports instead.",
         "drain": "Send the requests of exposed Services to other clusters.",
         "undrain": "Let a drained cluster get requests again.",
         "shift": "Split the requests of an exposed Service between clusters.",
@@ -64,15 +73,15 @@ GROUPS = {
         "upgrade": "Upgrade Consul, one datacenter after the other.",
         "rotate": "Replace keys, tokens and certificates while the mesh is in use.",
         "backup": "Save the data of all datacenters in an encrypted file.",
-        "restore": "Restore Consul's data from a backup.",
-        "recover": "Re-create a lost datacenter in a new cluster.",
+        "restore": "Restore Consul's data from a backup. If the cluster is lost, use recover.",
+        "recover": "Re-create a lost datacenter in a new cluster. If only its data is damaged, use restore.",
         "promote": "Make another datacenter the primary.",
         "ca": "Copy the CA key to another machine.",
     },
     "Remove clusters": {
-        "leave": "Remove datacenters from the federation.",
-        "destroy": "Remove the federation from all clusters.",
-        "down": "Delete the clusters that meshkit up created, with their load balancers and volumes.",
+        "leave": "Remove single datacenters from the federation. To remove all of them, use destroy.",
+        "destroy": "Remove the whole federation. For single datacenters, use leave. To delete clusters, use down.",
+        "down": "Delete the clusters that meshkit up created. To keep the clusters, use destroy.",
     },
     "Try meshkit on this machine": {
         "demo": "Start two local clusters, join them and install an application across both.",
@@ -110,7 +119,7 @@ class LazyGroup(Group):
         """Write the list of commands without importing them."""
         del ctx
         width = max(map(len, COMMANDS))
-        for title, group in GROUPS.items():
+        for title, group in {"Start here": FIRST_STEPS, **GROUPS}.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), summary) for name, summary in group.items()])
 

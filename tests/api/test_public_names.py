@@ -1,5 +1,6 @@
 """Test the exported names against the guide."""
 
+import re
 import subprocess
 import sys
 from types import NoneType
@@ -35,9 +36,9 @@ def test_documented_attributes_exist(group):
     assert all(get_type(kind, name) for kind in kinds for name in NAMES[group])
 
 
-def test_guide_lists_all_names_and_methods():
-    methods = [group.split()[1] for group in NAMES if group.startswith("python ") and "__" not in group]
-    assert [name for name in (*meshkit.__all__, *methods) if f"`{name}`" not in GUIDE] == []
+def test_manual_lists_all_names():
+    manual = GUIDE + (ROOT / "docs/reference/commands.md").read_text()
+    assert [name for name in meshkit.__all__ if not re.search(rf"[`\[]{name}[`,\]]", manual)] == []
     assert all(getattr(meshkit, name) for name in meshkit.__all__)
 
 

@@ -40,6 +40,12 @@ def test_every_command_has_help_with_example(meshkit: Meshkit, command: str) -> 
     assert "Example" in result.out or "Commands" in result.out
 
 
+def test_help_begins_its_commands_with_the_first_steps(meshkit: Meshkit) -> None:
+    first_group = meshkit("--help").out.partition("\nOptions:")[2].split("\n\n")[1]
+    assert first_group.startswith("Start here:\n  demo ")
+    assert app.FIRST_STEPS.keys() <= app.COMMANDS.keys()
+
+
 def test_help_lists_every_command(meshkit: Meshkit) -> None:
     out = meshkit("--help").out
     assert all(f"  {command} " in out for command in app.COMMANDS)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import typer
 
+from compatibility.python_methods import METHODS
 from fakes import dns, read_only
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases
@@ -134,11 +135,9 @@ def test_exactly_the_changing_commands_have_dry_run_and_json(tree, meshkit):
 
 
 def test_methods_of_changing_commands_have_dry_run():
-    guide = (Path(__file__).parents[2] / "docs/guides/python.md").read_text()
-    rows = [line.split("|") for line in guide.splitlines() if line.startswith(("| `Fleet.", "| `Mesh."))]
-    changing = {*CHANGING, *TESTED_ELSEWHERE, "deploy", "expose", "expose proxies --set", "check --connectivity"}
+    changing = {*CHANGING, *TESTED_ELSEWHERE, "expose proxies --set", "check --connectivity"}
     changing -= {"expose proxies", "check"}  # these only read without their options
-    methods = [name for row in rows if changing & {*row[2].split("`")} for name in row[1].split("`")[1::2]]
+    methods = [name for command in changing for name in METHODS.get(command, ())]
     assert "Mesh.destroy" in methods
     for name in methods:
         kind, method = name.split(".")
