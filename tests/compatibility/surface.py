@@ -15,7 +15,6 @@ import typer
 
 import meshkit
 from meshkit.base import errors
-from meshkit.base.compatibility import documents, metrics
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
 from meshkit.diagnosis.health.health_evaluator import CHECKS
@@ -61,7 +60,6 @@ DOCUMENTS = {
     "/health": "probes/pod/agent_pages.py:health",
     "/recent": "probes/pod/agent_pages.py:recent probes/pod/recent_results.py:COLUMNS",
     "/results": "probes/pod/agent_pages.py:_results probes/evaluation/probe_summary.py:as_json probes/sample.py:Series",
-    "/view": "probes/pod/agent_pages.py:view probes/pod/agent_pages.py:VIEW_FIELDS",
 }
 """The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
 
@@ -91,7 +89,7 @@ def find_all() -> dict[str, set[str]]:
     for names in (commands, _find_keys(), find_chart_names(), _find_fields(), find_agent_names(), _find_codes()):
         for group, members in names:
             found[group].update(members)
-    for group, members in (*_find_old_names(), *find_python_names()):
+    for group, members in find_python_names():
         found[group].update(members)
     return found
 
@@ -168,7 +166,7 @@ def _find_fields() -> Names:
     for name, file in EXAMPLES.items():
         example = json.loads((ROOT / "tests/golden" / file).read_text("utf-8"))
         yield f"json {name}", find_paths(example)
-    yield "csv probe", read_fields("report/probes/probe_formats.py:COLUMNS")
+    yield "csv probe", read_fields("report/probes/probe_formats.py:CSV_COLUMNS")
 
 
 def find_paths(value: Any, path: str = "") -> Iterator[str]:
@@ -218,14 +216,6 @@ def _find_codes() -> Names:
     yield "codes causes", [cause.code for cause in (*MESH_CAUSES, *EXPOSURE_CAUSES, *PLAIN_CAUSES)]
     yield "codes probes", REASONS
     yield "codes exit", [str(kind.exit_code) for kind in (errors.MeshkitError, *errors.MeshkitError.__subclasses__())]
-
-
-def _find_old_names() -> Names:
-    for name, objects in documents.FIELDS.items():
-        yield from ((f"json {name}", fields) for fields in objects.values())
-    yield "metrics", [*metrics.ZERO, *(name for name, _ in metrics.RENAMED.values())]
-    yield "labels", [old for _, labels in metrics.RENAMED.values() for old in labels.values()]
-    yield "labels", [old for _, old, _ in metrics.LABELS.values()]
 
 
 def search(files: str, pattern: str) -> set[str]:

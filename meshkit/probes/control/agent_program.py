@@ -33,7 +33,6 @@ AGENT = Program(
         "meshkit/__init__.py",
         "meshkit/base/errors.py",
         "meshkit/base/kubernetes.py",
-        "meshkit/base/compatibility/*.py",
         "meshkit/base/files/formats.py",
         "meshkit/base/model/thresholds.py",
         "meshkit/base/process/file_limit.py",

@@ -96,7 +96,6 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
                 "meshkit/probes/",
                 "meshkit/base/protocols/",
                 "meshkit/base/pod/",
-                "meshkit/base/compatibility/",
             )
         )
     ]
