@@ -82,6 +82,7 @@ def federated(lab: Lab, request: pytest.FixtureRequest) -> Mesh:
     """
     if "unfederated" in request.fixturenames:
         request.getfixturevalue("unfederated")  # pytest might start that fixture later
+    lab.add_released_images()
     mesh = Mesh(lab)
     mesh.federate()
     return mesh
@@ -90,6 +91,7 @@ def federated(lab: Lab, request: pytest.FixtureRequest) -> Mesh:
 @pytest.fixture(scope="module")
 def unfederated(lab: Lab) -> Iterator[Mesh]:
     """Destroy the shared federation and return both clusters. Afterwards, destroy the module's own federation."""
+    lab.add_released_images()
     mesh = Mesh(lab)
     mesh.destroy()
     yield mesh

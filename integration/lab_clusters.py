@@ -17,7 +17,7 @@ import preloaded
 import pytest
 
 from meshkit.base.errors import UsageError
-from meshkit.lab import cluster_registry, lab_cluster, lab_images, toolchain
+from meshkit.lab import cluster_registry, containerd, lab_cluster, lab_images, toolchain
 from meshkit.lab.lab_processes import wait_until
 from meshkit.lab.traffic import traffic_settings
 from meshkit.mesh.consul.capabilities import Capability
@@ -43,6 +43,14 @@ GO_RUNTIME = {"GOGC": "400", "GOMAXPROCS": "1"}
 """Settings with which Kubernetes, Helm and kubectl need more memory, but a quarter less CPU time."""
 
 WEB_PORT = 8080
+RELEASED_ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
+RELEASED_IMAGES = {
+    RELEASED_ENVOY: lab_images.OLDER_ENVOY,
+    "docker.io/coredns/coredns:1.14.1": lab_images.EXPORTS_DNS,
+    "docker.io/library/python:3.13.15-slim-trixie": lab_images.PYTHON,
+}
+"""The images that only earlier releases pull, each with the lab's image that stands in for it."""
+
 CONSUL_IMAGE = lab_images.get_consul_image()
 """Consul image for pods that tests create. All nodes of the lab have the image, and it contains a shell."""
 
@@ -83,6 +91,13 @@ class Lab:
     def meshkit(self, *arguments: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run meshkit. If it fails, the test fails with meshkit's output."""
         return _check(preloaded.run(arguments, self.environment, LONGEST_S), check=check)
+
+    def add_released_images(self) -> None:
+        """Let the nodes start the pods of earlier releases."""
+        for cluster in cluster_registry.choose(self.names):
+            for node in cluster.nodes:
+                for name, image in RELEASED_IMAGES.items():
+                    containerd.add_name(node, image, name)
 
     def kubectl(self, context: str, *arguments: str, text: str | None = None, check: bool = True) -> str:
         """Run kubectl and return its output."""

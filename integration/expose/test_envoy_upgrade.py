@@ -4,6 +4,7 @@ import json
 
 import pytest
 from expose.apps import CALLING, SERVING
+from lab_clusters import RELEASED_ENVOY
 
 from meshkit.lab import lab_images
 
@@ -30,7 +31,7 @@ def read_warnings(store):
 
 
 def test_federate_replaces_vulnerable_envoys_without_failed_request(store, tmp_path):
-    old = lab_images.RELEASED_ENVOY
+    old = RELEASED_ENVOY
     federate(store, tmp_path, values={"global": {"imageEnvoy": old}}, probe={"image": old})
     store.lab.meshkit("shift", "web", f"{store.far}=1")
     assert list_envoys(store, "consul") | list_envoys(store, CALLING) | list_envoys(store, SERVING) == {old}

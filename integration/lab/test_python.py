@@ -47,7 +47,7 @@ def test_python3_for_benchmarks_has_no_compiled_modules(tmp_path: Path, monkeypa
     subprocess.run(["chroot", tmp_path, "/usr/local/bin/python3", "-Bc", PROGRAM], capture_output=True, check=True)
 
 
-def test_image_also_has_name_that_releases_pull() -> None:
+def test_image_also_has_name_that_guides_use() -> None:
     (image,) = (image for image in lab_images.catalog() if image.name == lab_images.PYTHON)
     assert "docker.io/library/python:3.13-slim" in image.names
 

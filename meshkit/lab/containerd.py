@@ -36,7 +36,7 @@ def load(node: Node, archive: ImageArchive) -> None:
     _ctr(node, "images", "import", archive.path)
     for name, full_name in archive.images.items():
         if name != full_name:
-            _ctr(node, "images", "tag", "--force", name, full_name)
+            add_name(node, name, full_name)
     missing = set(archive.images.values()) - _image_names(node)
     if missing:
         raise MeshkitError(
@@ -44,6 +44,11 @@ def load(node: Node, archive: ImageArchive) -> None:
             hint="check that the images are for this machine's CPU architecture",
             scope=node.name,
         )
+
+
+def add_name(node: Node, image: str, name: str) -> None:
+    """Give an image of a running node another name."""
+    _ctr(node, "images", "tag", "--force", image, name)
 
 
 def start(node: Node, archives: Sequence[Path]) -> int:

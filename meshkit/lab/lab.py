@@ -182,9 +182,6 @@ def pair(a: str, b: str | None) -> tuple[topology.Place, topology.Place | None]:
     first = topology.find_place(a, clusters)
     second = None if b in {None, topology.EVERYTHING} else topology.find_place(str(b), clusters)
     topology.check_link(first, second)
-    if wan.is_outdated():
-        with locked((), ignore) as shared_parts, shared_parts():
-            reconnect()
     return first, second
 
 

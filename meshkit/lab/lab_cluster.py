@@ -90,8 +90,6 @@ def configure(cluster: Cluster, change: traffic_settings.SettingsChange) -> bool
     if new.strict and not old.strict:
         _restart_api_server(cluster, is_strict=True)
         strict_profile.install(cluster)
-        _kill_program(cluster, TRAFFIC)  # the controller of an older release would ignore the profile
-        _spawn_module(cluster, "traffic", TRAFFIC, cluster.namespace)
     if new.strict:
         lab_processes.wait_for_programs(cluster, lambda: strict_profile.is_cache_ready(cluster), "the DNS cache", {})
     _activate(cluster, new)

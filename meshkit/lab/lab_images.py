@@ -41,13 +41,11 @@ EXPORTS_DNS = "docker.io/coredns/coredns:1.14.7"
 """The names that users' clusters pull. The lab's images may contain older versions."""
 
 OLDER_ENVOY = "docker.io/envoyproxy/envoy:v1.36.13"
-RELEASED_ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
-RELEASED_EXPORTS_DNS = "docker.io/coredns/coredns:1.14.1"
-"""The names that the federations of earlier releases use."""
+"""The Envoy for versions of Consul that don't support the newer one."""
 
 PYTHON = "docker.io/library/python:3.13.17-slim-trixie"
-RELEASED_PYTHONS = ("docker.io/library/python:3.13-slim", "docker.io/library/python:3.13.15-slim-trixie")
-"""The names that earlier releases and the guides' sample applications use."""
+SAMPLE_PYTHON = "docker.io/library/python:3.13-slim"
+"""The name that the guides' sample applications use."""
 
 ENVOY_PATH = "/usr/local/bin/envoy"
 LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
@@ -92,14 +90,7 @@ def catalog() -> tuple[Image, ...]:
     }
     return (
         Image(PAUSE, {}, "65535:65535", ("/bin/sleep", "infinity")),
-        Image(
-            COREDNS,
-            {"/coredns": tool("coredns")},
-            "0",
-            ("/coredns",),
-            shell=False,
-            aliases=(EXPORTS_DNS, RELEASED_EXPORTS_DNS),
-        ),
+        Image(COREDNS, {"/coredns": tool("coredns")}, "0", ("/coredns",), shell=False, aliases=(EXPORTS_DNS,)),
         Image(
             get_consul_image(),
             consul,
@@ -108,15 +99,10 @@ def catalog() -> tuple[Image, ...]:
             folders=("/consul/data", "/consul/config"),
             accounts="root:x:0:0::/:/bin/sh\nconsul:x:100:1000::/consul:/bin/sh\n",
         ),
-        Image(OLDER_ENVOY, {ENVOY_PATH: toolchain.envoy()}, "101:101", (ENVOY_PATH,), aliases=(RELEASED_ENVOY,)),
+        Image(OLDER_ENVOY, {ENVOY_PATH: toolchain.envoy()}, "101:101", (ENVOY_PATH,)),
         Image(ENVOY, {ENVOY_PATH: toolchain.proxy_envoy()}, "101:101", (ENVOY_PATH,)),
         Image(
-            PYTHON,
-            list_python_files(),
-            "0",
-            ("/usr/local/bin/python3",),
-            keeps_times=True,
-            aliases=RELEASED_PYTHONS,
+            PYTHON, list_python_files(), "0", ("/usr/local/bin/python3",), keeps_times=True, aliases=(SAMPLE_PYTHON,)
         ),
     )
 

@@ -4,7 +4,7 @@ A process forwards packets between tun devices, one in each cluster's network na
 kernels that lack netem.
 """
 
-from meshkit.lab.wan.wan_control import cut, get_name, heal, is_outdated, is_running, links, set_link, start, stop
+from meshkit.lab.wan.wan_control import cut, get_name, heal, is_running, links, set_link, start, stop
 from meshkit.lab.wan.wan_links import Link, LinkChange, parse_delay, parse_loss, parse_mtu, parse_rate
 
 __all__ = [
@@ -13,7 +13,6 @@ __all__ = [
     "cut",
     "get_name",
     "heal",
-    "is_outdated",
     "is_running",
     "links",
     "parse_delay",

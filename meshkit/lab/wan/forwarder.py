@@ -93,9 +93,6 @@ def _contains(ranges: Ranges, address: int) -> bool:
     return any(first <= address <= last for first, last in ranges)
 
 
-PROTOCOL = 2
-"""Version of the requests. ``wan_control.py`` replaces a process that an older meshkit started."""
-
 BATCH = 64
 """Maximum number of packets to read from one device before reading from the next device."""
 
@@ -277,7 +274,7 @@ class Forwarder:
 
     def _respond(self, line: str) -> dict[str, object]:
         try:
-            return {"links": self.handle(json.loads(line)), "protocol": PROTOCOL}
+            return {"links": self.handle(json.loads(line))}
         except MeshkitError as error:
             return {"error": str(error), "hint": error.hint, "detail": error.detail}
         except (OSError, ValueError, TypeError) as error:

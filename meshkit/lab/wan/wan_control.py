@@ -15,7 +15,6 @@ from meshkit.base.errors import MeshkitError
 from meshkit.lab import isolation
 from meshkit.lab.lab_processes import kill_all, spawn, wait_until
 from meshkit.lab.topology import EVERYTHING, Cluster, Place, lab_folder
-from meshkit.lab.wan.forwarder import PROTOCOL
 from meshkit.lab.wan.wan_links import Link, LinkChange
 
 PROCESS = "wan"
@@ -35,8 +34,6 @@ def start(clusters: Sequence[Cluster], default: Link, required: Sequence[Cluster
     connected, for example after a killed ``lab down``, but raise MeshkitError if such a cluster is in ``required``.
     """
     _folder().mkdir(parents=True, exist_ok=True)
-    if is_outdated():
-        kill_all(PROCESS)
     if not is_running():
         log = _folder() / "forwarder.log"
         spawn(PROCESS, log, [sys.executable, "-m", "meshkit.lab.wan.forwarder", _folder()])
@@ -83,11 +80,6 @@ def is_running() -> bool:
     except MeshkitError:
         return False
     return True
-
-
-def is_outdated() -> bool:
-    """Return whether an older meshkit started the process that emulates the WAN."""
-    return is_running() and _send({}).get("protocol", 1) < PROTOCOL
 
 
 def get_name(end: End) -> str:

@@ -96,9 +96,7 @@ def test_broken_node_causes_error_only_if_required(
     def fail(_: Cluster) -> Wire:
         raise MeshkitError("ip failed with exit code 2", detail="Invalid prefsrc address")
 
-    monkeypatch.setattr(
-        wan_control, "_send", lambda request: {"links": wan.handle(request), "protocol": forwarder.PROTOCOL}
-    )
+    monkeypatch.setattr(wan_control, "_send", lambda request: {"links": wan.handle(request)})
     monkeypatch.setattr(wan_control, "_folder", lambda: tmp_path)
     gke = Cluster("gke", 3)
     wan_control.start([gke, AKS, EKS], Link(delay_s=0.035))
@@ -231,14 +229,3 @@ def test_links_of_nodes_end_with_their_cluster(wan):
     wan.handle({"clusters": [asdict(AKS), asdict(EKS)], "default": asdict(Link())})
 
     assert passes(wan, 2, EKS.address)
-
-
-def test_process_of_older_release_is_replaced(monkeypatch, tmp_path):
-    calls = []
-    monkeypatch.setattr(wan_control, "_folder", lambda: tmp_path)
-    monkeypatch.setattr(wan_control, "_send", lambda _: {"links": []})
-    monkeypatch.setattr(wan_control, "kill_all", calls.append)
-
-    wan_control.start([AKS], Link())
-
-    assert calls == [wan_control.PROCESS]
