@@ -176,8 +176,8 @@ def _probe(direction: Direction) -> Outcome:
     probe = spec.create_probe(spec.get_series(source), spec.create_target())
     plan = ProbePlan({source: (probe,)}, pods={source: scratch_namespace.find_pod(context, source)})
     there = context.limit_to(replace(context.get_cluster(source), namespace=NAMESPACE))
-    prepared = PreparedRun(there, plan, missing={}, federation=context.federation.name)
-    report = probe_runs.run_with_progress(context.observe, plan, pace, prepared.run)
+    prepared = PreparedRun(there, plan, federation=context.federation.name)
+    report = probe_runs.run_with_progress(context.observe, prepared, pace)
     evidence = probe_formats.as_json(report)
     summary = report.summaries.get(probe.series)
     if summary and summary.failed:

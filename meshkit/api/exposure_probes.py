@@ -373,7 +373,7 @@ def start_agents(context: Context, spec: CallerSpec) -> Iterator[PreparedRun]:
         lacking = [each for each in session.clusters if isinstance(each, PlainCluster)]
         pods = session.each(partial(_start_pod, context, session, stack), lacking)
         planned = {name: (spec.create_probe(spec.get_series(name), spec.create_target()),) for name in spec.sources}
-        yield PreparedRun(session, ProbePlan(planned, pods=pods), missing={}, federation=context.federation.name)
+        yield PreparedRun(session, ProbePlan(planned, pods=pods), federation=context.federation.name)
 
 
 def _find_federation(context: Context, destination: str) -> Federation | None:

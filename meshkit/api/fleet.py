@@ -20,7 +20,7 @@ from meshkit.base.process.invocation import Invocation
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult
     from meshkit.api.operation_results import Result
-    from meshkit.api.plain_clusters import ClusterChoice
+    from meshkit.api.plain_clusters import AnyChoice
     from meshkit.api.release_access import ReleaseChoice
     from meshkit.base.model.federation_state import FederationState
     from meshkit.deploy.release_outcomes import HistoryEntry, ReleaseStatus, Rollout
@@ -292,23 +292,15 @@ class Fleet:
 
         Load balancers need ``via``, because programs confirm everything by default.
         """
-        from meshkit.api import plain_probes
+        from meshkit.api import probe_runs
         from meshkit.probes.plain.plain_settings import AgentSettings
-        from meshkit.probes.specs.probe_request import parse_pace
+        from meshkit.probes.specs.probe_request import RunRequest, parse_pace
 
         wanted = _create_request(source, destination, mechanism, target)
-        if wanted.is_local and not (contexts or tags):
-            return self.mesh().probe(source, destination, mechanism=mechanism, target=target, expect=expect, **timing)
+        run = RunRequest(wanted, parse_pace(mechanism, **timing), as_texts(expect))
+        agents = AgentSettings(via, image, as_texts(source_ranges))
         with self._attend() as caller:
-            choice = _choose_clusters(contexts, tags, namespace, lambda: wanted.places)
-            pace = parse_pace(mechanism, **timing)
-            agents = AgentSettings(via, image, as_texts(source_ranges))
-            return plain_probes.probe(
-                caller,
-                plain_probes.PlainRun(
-                    choice=choice, wanted=wanted, timing=pace, agents=agents, expect=as_texts(expect)
-                ),
-            )
+            return probe_runs.probe(caller, _select_plain(contexts, tags, namespace), run, agents)
 
     def probe_results(
         self,
@@ -321,14 +313,15 @@ class Fleet:
         slo: float | None = None,
     ) -> ProbeReport:
         """Return the results and the outages of scheduled probes, like ``meshkit probe results --no-mesh``."""
-        from meshkit.api import plain_schedules, probe_runs
+        from meshkit.api import plain_schedules, probe_verdicts
+        from meshkit.api.plain_clusters import ClusterChoice
         from meshkit.probes.evaluation.slo import parse_objective
 
         with self._attend() as caller:
             percent = parse_objective(slo)
-            choice = _choose_clusters(contexts, tags, namespace, tuple)
+            choice = ClusterChoice(as_texts(contexts), as_pairs(tags), namespace)
             report = plain_schedules.read_results(caller, choice, since, as_texts(expect))
-            return probe_runs.evaluate_objective(report, percent)
+            return probe_verdicts.evaluate_objective(report, percent)
 
     def import_probes(self, *files: Path | str, secrets: Path | str | None = None) -> ProbeImport:
         """Convert the configuration of blackbox_exporter to a probes.yaml, like ``meshkit probe import``."""
@@ -357,15 +350,15 @@ class Fleet:
 
         Load balancers need ``via``, because programs confirm everything by default.
         """
-        from meshkit.api import node_probes
+        from meshkit.api import probe_runs
         from meshkit.probes.plain.plain_settings import AgentSettings
-        from meshkit.probes.specs.probe_request import parse_pace
+        from meshkit.probes.specs.probe_request import RunRequest, parse_pace
 
         wanted = _create_request(source, destination, mechanism, target)
-        run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
+        run = RunRequest(wanted, parse_pace(from_nodes=True, **timing), as_texts(expect))
+        agents = AgentSettings(via, image, as_texts(source_ranges))
         with self._attend() as caller:
-            choice = _choose_clusters(contexts, tags, namespace, lambda: run.clusters)
-            return node_probes.probe_plain(caller, choice, run, AgentSettings(via, image, as_texts(source_ranges)))
+            return probe_runs.probe_nodes(caller, _select_plain(contexts, tags, namespace), run, by, agents)
 
     def probe_bandwidth(
         self,
@@ -485,19 +478,11 @@ def _create_request(
     )
 
 
-def _choose_clusters(
-    contexts: Sequence[str],
-    tags: Mapping[str, str] | Sequence[str],
-    namespace: str,
-    list_named: Callable[[], Sequence[str]],
-) -> ClusterChoice:
-    """Select clusters by contexts and tags. Without both, select the clusters that a probe's arguments name."""
-    from meshkit.api.plain_clusters import ClusterChoice
+def _select_plain(contexts: Sequence[str], tags: Mapping[str, str] | Sequence[str], namespace: str) -> AnyChoice:
+    """Select clusters by contexts and tags. Without both, a probe's arguments name the clusters."""
+    from meshkit.api.plain_clusters import AnyChoice
 
-    chosen: Sequence[str] = as_texts(contexts)
-    if not chosen and not tags:
-        chosen = list_named()
-    return ClusterChoice(chosen, as_pairs(tags), namespace)
+    return AnyChoice(contexts=as_texts(contexts), tags=as_pairs(tags), namespace=namespace, no_mesh=True)
 
 
 def _choose(name: str, scope: Scope) -> ReleaseChoice:

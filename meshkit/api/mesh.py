@@ -257,24 +257,19 @@ class Mesh:
     ) -> ProbeReport:
         """Probe the layers between datacenters (default: all), a service or an address, like ``meshkit probe run``."""
         from meshkit.api import probe_runs
-        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
-        sources = as_texts(source)
-        destinations = as_texts(destination)
-        pace = parse_pace(mechanism, **timing)
         wanted = ProbeRequest(
-            sources=sources,
-            destinations=destinations,
+            sources=as_texts(source),
+            destinations=as_texts(destination),
             mechanism=mechanism,
             target=as_pairs(target),
             layers=as_texts(layers),
             identity=identity,
         )
-        with (
-            self._attend() as caller,
-            probe_runs.prepare(caller, self._choice, wanted, pace, as_texts(expect)) as (context, spec),
-        ):
-            return probe_runs.run_probes(context, (spec,), pace)
+        run = RunRequest(wanted, parse_pace(mechanism, **timing), as_texts(expect))
+        with self._attend() as caller:
+            return probe_runs.probe(caller, self._choice, run)
 
     def probe_matrix(
         self,
@@ -286,15 +281,12 @@ class Mesh:
     ) -> ProbeReport:
         """Probe all layers between datacenters (default: all), and check that the mesh enforces the intentions."""
         from meshkit.api import probe_runs
-        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
         wanted = ProbeRequest(as_texts(source), as_texts(destination))
-        pace = parse_pace(**timing)
-        with (
-            self._attend() as caller,
-            probe_runs.prepare(caller, self._choice, wanted, pace, as_texts(expect)) as (context, spec),
-        ):
-            return probe_runs.run_matrix(context, spec, pace)
+        run = RunRequest(wanted, parse_pace(**timing), as_texts(expect))
+        with self._attend() as caller:
+            return probe_runs.probe_matrix(caller, self._choice, run)
 
     def probe_bandwidth(
         self,
@@ -328,15 +320,15 @@ class Mesh:
         **timing: Unpack[Timing],
     ) -> NodeReport:
         """Probe from every node, and name the culprits, like ``meshkit probe run --by node``."""
-        from meshkit.api import node_probes
-        from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+        from meshkit.api import probe_runs
+        from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
         wanted = ProbeRequest(
             sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
         )
-        run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
+        run = RunRequest(wanted, parse_pace(from_nodes=True, **timing), as_texts(expect))
         with self._attend() as caller:
-            return node_probes.probe_mesh(caller, self._choice, run)
+            return probe_runs.probe_nodes(caller, self._choice, run, by)
 
     def node_results(self, *, by: Literal["node", "zone"] = "node", expect: str | Sequence[str] = ()) -> NodeReport:
         """Return the latest results of scheduled probes from every node."""
@@ -372,16 +364,16 @@ class Mesh:
         self, *, since: Duration = "24h", expect: str | Sequence[str] = (), slo: float | None = None
     ) -> ProbeReport:
         """Return the results of scheduled probes, with their outages."""
-        from meshkit.api import probe_runs
+        from meshkit.api import probe_verdicts
         from meshkit.probes.control import scheduled_results
         from meshkit.probes.evaluation.slo import parse_objective
 
-        since_s = parse_duration_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
-        conditions = probe_runs.parse_conditions(as_texts(expect))
+        since_s = parse_duration_option("--since", since, probe_verdicts.MIN_AGE_S, probe_verdicts.MAX_AGE_S)
+        conditions = probe_verdicts.parse_conditions(as_texts(expect))
         percent = parse_objective(slo)
         with denials.explain(), self._connect() as (_, context):  # the markers have all that this needs
             report = scheduled_results.collect_results(context, context.federation.name, since_s)
-        return probe_runs.evaluate_objective(probe_runs.evaluate(report, conditions), percent)
+        return probe_verdicts.evaluate_objective(probe_verdicts.evaluate(report, conditions), percent)
 
     def rotate(self, *secrets: str, if_due: bool = False, ca_key_lost: bool = False, dry_run: bool = False) -> Result:
         """Replace ``certificates``, ``gossip-key``, ``tokens``, ``ca`` or ``mesh-ca``, and verify the federation."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from meshkit.api import plain_probes, probe_runs
+from meshkit.api import plain_probes, probe_verdicts
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Finished, Note, Started
@@ -31,7 +31,7 @@ from meshkit.probes.plain.plain_settings import PODS, AgentSettings
 from meshkit.probes.pod import agent_responder
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.specs import probes_file
-from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec
+from meshkit.probes.specs.probe_request import RunRequest, create_spec
 from meshkit.report.formatting import count, format_duration
 
 MANY_PODS = 100
@@ -47,13 +47,10 @@ FindAddresses = Callable[
 
 
 @dataclass(frozen=True)
-class NodeRun:
-    """The arguments of a run. A source is a cluster, a node, a zone, or one of these two after ``CLUSTER/``."""
+class NodeRun(RunRequest):
+    """A run from nodes. A source is a cluster, a node, a zone, or one of these two after ``CLUSTER/``."""
 
-    wanted: ProbeRequest
-    timing: Pace
-    by: str
-    expect: Sequence[str] = ()
+    by: str = "node"
 
     def __post_init__(self) -> None:
         probes_file.check_by(self.by)
@@ -117,7 +114,7 @@ def read_latest(
 ) -> NodeReport:
     """Return the latest results of the scheduled probes from nodes."""
     probes_file.check_by(by)
-    probe_runs.parse_conditions(expect)
+    probe_verdicts.parse_conditions(expect)
     if isinstance(choice, ClusterChoice):
         found = choice.connect_to_agents(caller)
         return _read_collectors(found.session, by, expect, errors=found.errors, options=choice.options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from meshkit.api import plain_probes, probe_runs
+from meshkit.api import probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.cluster import PlainCluster
@@ -14,7 +14,7 @@ from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.probes.evaluation.connection_layers import NETWORK
 from meshkit.probes.plain.plain_settings import PODS, AgentSettings
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
 
 def measure(
@@ -44,7 +44,7 @@ def _probe(
         clusters = ClusterChoice(list(map("=".join, named.items())))
         destination_name, *source_names = named
         request = ProbeRequest(sources=source_names, destinations=[destination_name])
-        report = plain_probes.probe(caller, plain_probes.PlainRun(clusters, request, pace, AgentSettings(via)))
+        report = probe_runs.probe(caller, clusters, RunRequest(request, pace), AgentSettings(via))
         if via == PODS and all(each.is_down for each in report.summaries.values()):
             hint = "repair the route, or measure through load balancers: set placement.near.via to internal or public"
             raise MeshkitError(f"placement.near: no cluster reaches the pod addresses of {destination}", hint)
@@ -54,5 +54,4 @@ def _probe(
     if outside := sorted({*sources, destination} - names.keys()):
         raise UsageError(f"federation {choice.name} doesn't contain {', '.join(outside)}", "select only its clusters")
     wanted = ProbeRequest([names[each] for each in sources], [names[destination]], layers=[NETWORK])
-    with probe_runs.prepare(caller, choice, wanted, pace) as (context, spec):
-        return contexts, probe_runs.run_probes(context, (spec,), pace)
+    return contexts, probe_runs.probe(caller, choice, RunRequest(wanted, pace))

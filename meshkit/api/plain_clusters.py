@@ -16,6 +16,7 @@ from meshkit.clusters.context_names import find_context
 from meshkit.clusters.session import Session
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import federation_lookup
+from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.plain_agents import AgentPodRules
 from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
@@ -97,6 +98,45 @@ class ClusterChoice:
         if len({each.name for each in renamed if datacenter_names.is_valid(each.name)}) < len(renamed):
             return found
         return Connected(_open(caller, [c for c in renamed if c.name not in found.errors]), renamed, found.errors)
+
+
+@dataclass(frozen=True)
+class AnyChoice:
+    """Options that select a federation, or clusters without one. Tags imply ``no_mesh``."""
+
+    name: str = ""
+    contexts: Sequence[str] = ()
+    tags: Sequence[str] = ()
+    namespace: str = ""
+    no_mesh: bool = False
+
+    @property
+    def federation(self) -> FederationChoice:
+        """Return the options for the search for a federation."""
+        return FederationChoice(self.name, self.contexts, self.namespace)
+
+    def find_plain(self, named: Sequence[str] = (), *, partial: bool = False) -> ClusterChoice | None:
+        """Return the choice of plain clusters, or None for a federation.
+
+        ``named`` are the clusters in the command's arguments. They count as contexts if there is no federation.
+        """
+        if self.tags or self.no_mesh:
+            if self.name:
+                raise UsageError("--federation can't be combined with --tag or --no-mesh", hint="remove --federation")
+            return ClusterChoice(self.contexts or (() if self.tags else named), self.tags, self.namespace)
+        if self.name:
+            return None
+        if self.contexts:
+            choice = ClusterChoice(self.contexts, (), self.namespace)
+            return None if choice.is_federation(partial=partial) else choice
+        if named:
+            return None if federation_lookup.find("") else ClusterChoice(named, (), self.namespace)
+        if federation_lookup.find_everywhere(
+            "", note="without a federation, select any clusters with --context or --tag"
+        ):
+            return None
+        hint = "select any clusters with --context or --tag. To list your clusters, run: meshkit discover"
+        raise UsageError("found no federation, and no clusters are selected", hint=hint)
 
 
 def _open(caller: Caller, clusters: Sequence[PlainCluster]) -> Session[PlainCluster]:

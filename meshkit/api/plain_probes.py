@@ -1,4 +1,4 @@
-"""Probe clusters that have no federation, from temporary pods."""
+"""Start temporary agents in clusters that have no federation, and choose the routes between them."""
 
 from __future__ import annotations
 
@@ -6,9 +6,8 @@ import shlex
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
-from meshkit.api import probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Finished, Started
@@ -26,40 +25,22 @@ from meshkit.probes.plain import plain_agents, plain_routes, plain_settings
 from meshkit.probes.plain.plain_agents import TemporaryAgents
 from meshkit.probes.plain.plain_settings import AUTO, PODS, AgentSettings
 from meshkit.probes.pod import agent_responder
-from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
-from meshkit.probes.specs.probe_request import Pace, ProbeRequest, create_spec, parse_address
+from meshkit.probes.specs.probe_request import RunRequest, create_spec, parse_address
 from meshkit.report.formatting import count
 
 
-@dataclass(frozen=True)
-class PlainRun:
-    """The arguments of a run."""
-
-    choice: ClusterChoice
-    wanted: ProbeRequest
-    timing: Pace
-    agents: AgentSettings
-    expect: Sequence[str] = ()
-
-
-def probe(caller: Caller, run: PlainRun) -> ProbeReport:
-    """Probe the network between clusters, or an address from them. Ask before creating load balancers."""
-    with prepare(caller, run) as prepared:
-        return probe_runs.run_with_progress(caller.observe, prepared.plan, run.timing, prepared.run)
-
-
 @contextmanager
-def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
+def start_agents(caller: Caller, choice: ClusterChoice, run: RunRequest, given: AgentSettings) -> Iterator[PreparedRun]:
     """Start the agents, and delete them afterwards. Skip clusters that fail, unless no probe would be left."""
-    found = run.choice.connect(caller, plain_settings.RUN_NAMESPACE)
+    found = choice.connect(caller, plain_settings.RUN_NAMESPACE)
     spec = _create_spec(run, found.clusters)
     session = found.session
     involved = plain_settings.list_involved([spec], [each.name for each in found.clusters])
     credentials = Credentials()
     sources = [each.name for each in session.clusters if spec.is_for(each.name)]
     call_each(lambda source: credentials.check(session, source, spec.find_references()), sources)
-    with TemporaryAgents(session, run.agents.image, net_raw=spec.kind == "path") as temporary:
+    with TemporaryAgents(session, given.image, net_raw=spec.kind == "path") as temporary:
         began = time.monotonic()
         caller.observe(Started(plain_agents.TASK))
         started, errors = session.try_each(temporary.start, [c for c in session.clusters if c.name in involved])
@@ -69,7 +50,7 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
             session.raise_errors(errors, len(involved))
         text = f"{count(len(started), 'temporary pod')} in namespace {found.clusters[0].namespace}"
         caller.observe(Finished(plain_agents.TASK, time.monotonic() - began, text=text))
-        chosen = choose_routes(caller, session, started, pairs, run.agents) if pairs else {}
+        chosen = choose_routes(caller, session, started, pairs, given) if pairs else {}
         plan = replace(
             plain_routes.create_plan([spec], started, chosen),
             credentials=credentials,
@@ -108,7 +89,7 @@ def choose_routes(  # noqa: PLR0913 - only probes from nodes have spares
     return opened
 
 
-def _create_spec(run: PlainRun, clusters: Sequence[PlainCluster]) -> ProbeSpec:
+def _create_spec(run: RunRequest, clusters: Sequence[PlainCluster]) -> ProbeSpec:
     wanted = run.wanted
     names = [each.name for each in clusters]
     if LOCAL in names:

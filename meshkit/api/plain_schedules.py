@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from meshkit.api import probe_runs, probe_schedules
+from meshkit.api import probe_schedules, probe_verdicts
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.config.units import parse_duration_option
 from meshkit.base.errors import MeshkitError
@@ -174,8 +174,8 @@ def send_test(caller: Caller, choice: ClusterChoice) -> tuple[str, ...]:
 
 def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expect: Sequence[str] = ()) -> ProbeReport:
     """Return the results that are newer than the duration ``since``, also those of a deleted schedule."""
-    since_s = parse_duration_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
-    conditions = probe_runs.parse_conditions(expect)
+    since_s = parse_duration_option("--since", since, probe_verdicts.MIN_AGE_S, probe_verdicts.MAX_AGE_S)
+    conditions = probe_verdicts.parse_conditions(expect)
     found = choice.connect_to_agents(caller)
     session = found.session
     used, errors = session.try_each(lambda cluster: installed_agents.has_objects(session, cluster, with_results=True))
@@ -186,7 +186,7 @@ def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expe
         raise MeshkitError(text, hint=f"create a schedule: meshkit probe schedule {choice.options}")
     missing = {name: text for name in used if not used[name]} | {name: error.text for name, error in errors.items()}
     session = replace(session, clusters=tuple(each for each in session.clusters if each.name not in missing))
-    report = probe_runs.evaluate(scheduled_results.collect_results(session, "", since_s), conditions)
+    report = probe_verdicts.evaluate(scheduled_results.collect_results(session, "", since_s), conditions)
     notes = (*report.notes, *installed_agents.describe_stale_addresses(session))
     return replace(report, missing={**report.missing, **missing}, notes=notes)
 

@@ -105,7 +105,7 @@ class Actions:
         layers = (NETWORK, GATEWAY, RPC)
         spec = ProbeSpec("once", sources=(source,), destinations=(destination,), layers=layers, every_s=INTERVAL_S)
         plan = mesh_runs.resolve_probes(self._context, (spec,))
-        return mesh_runs.run_probes(self._context, plan, agent_runs.RunLength(count=COUNT))
+        return mesh_runs.prepare_run(self._context, plan).run(agent_runs.RunLength(count=COUNT))
 
     def write_intention(self, wanted: Intention) -> None:
         """Write an intention and wait until all datacenters have it."""

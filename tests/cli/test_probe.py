@@ -41,10 +41,7 @@ class Probing:
         self.asked.append(("run", tuple(wanted)))
         return MeshPlan({})
 
-    def run(
-        self, context: Any, plan: MeshPlan, pace: agent_runs.RunLength, *, on_windows: agent_runs.OnWindows
-    ) -> ProbeReport:
-        del context, plan
+    def run(self, pace: agent_runs.RunLength, *, on_windows: agent_runs.OnWindows) -> ProbeReport:
         self.paces.append(pace)
         on_windows(self.answer.windows)
         if self.interrupt:
@@ -76,7 +73,7 @@ def probing(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> Probing:
     runner.run(world.context())
     made = Probing()
     monkeypatch.setattr(mesh_runs, "resolve_probes", made.resolve)
-    monkeypatch.setattr(mesh_runs, "run_probes", made.run)
+    monkeypatch.setattr(agent_runs.PreparedRun, "run", made.run)
     monkeypatch.setattr(scheduled_results, "collect_results", made.collect)
     monkeypatch.setattr(mesh_schedules, "deploy_schedule", made.deploy)
     monkeypatch.setattr(schedule_release, "read_schedules", made.installed)
@@ -165,6 +162,13 @@ def test_watch_prints_lines_until_interrupted(meshkit: Meshkit, probing: Probing
     assert len(result.out.splitlines()) == len(probing.answer.windows)
     assert probing.paces == [agent_runs.RunLength()]
     assert probing.asked[0][1][0].every_s == 1.0
+
+
+def test_watch_reports_why_all_agents_have_ended(meshkit: Meshkit, probing: Probing) -> None:
+    probing.answer = replace(probing.answer, missing={"aks": "no probe agent is ready"})
+    result = meshkit("probe", "watch", "aks", "eks")
+    assert result.code == 3
+    assert "no probe agent is ready" in result.out
 
 
 @pytest.mark.parametrize("command", ["run", "matrix", "results"])

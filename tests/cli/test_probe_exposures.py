@@ -41,7 +41,8 @@ def test_run_starts_in_a_namespace_that_may_call(shop, monkeypatch):
     for words in ("aks/web eks/shop/api", "aks eks/api", "--to eks/shop/backend:8080", "aks aks/web/api"):
         shop.run(f"probe run {words}")
         assert sent.pop() == ("web", {"aks": "temporary"}, "aks to eks/shop/api: http", URL)
-    assert "the probes have ended" in shop.run("probe watch aks eks/api", 3).err
+    shop.run("probe watch aks eks/api")
+    assert sent.pop() == ("web", {"aks": "temporary"}, "aks to eks/shop/api: http", URL)
     assert "--allow-namespace other" in shop.run("probe run aks/other eks/shop/api", 2).err
     assert "neither exposed nor exported" in shop.run("probe run aks eks/shop/missing", 2).err
 

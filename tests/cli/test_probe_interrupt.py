@@ -11,11 +11,9 @@ from contextlib import contextmanager
 import pytest
 
 from meshkit.api import plain_probes, probe_runs
-from meshkit.cli.probe.probe_options import AgentOptions
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.probes.control import agent_runs
-from meshkit.probes.specs.probe_request import parse_pace
 from probes import responders
 from probes.control.test_agent_runs import plan
 
@@ -67,16 +65,14 @@ def test_run_without_mesh_prints_results_after_cleanup(meshkit, mesh, monkeypatc
     steps = []
 
     @contextmanager
-    def prepare(*_):
+    def start_agents(*_):
         try:
-            yield plain_probes.PreparedRun(mesh.context(), plan(port, "aks"), {})
+            yield agent_runs.PreparedRun(mesh.context(), plan(port, "aks"))
         finally:
             steps.append("cleanup")
 
-    run = plain_probes.PlainRun(None, None, parse_pace(duration="10m"), None)
-    monkeypatch.setattr(AgentOptions, "find_run", lambda *_: run)
-    monkeypatch.setattr(plain_probes, "prepare", prepare)
-    result = meshkit("probe", "run", *ENDLESS)
+    monkeypatch.setattr(plain_probes, "start_agents", start_agents)
+    result = meshkit("probe", "run", "--no-mesh", "--context", "aks", *ENDLESS)
     check_report(result.code, result.out, result.err)
     assert steps == ["cleanup"]
 

@@ -13,7 +13,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import typer
 
-from meshkit.api import probe_runs
+from meshkit.api import probe_verdicts
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli.probe import probe_output
 from meshkit.cli.probe.probe_options import Form
@@ -61,7 +61,7 @@ def test_every_format_contains_results(form: Form, capsys: pytest.CaptureFixture
 @pytest.mark.parametrize("form", get_args(Form))
 def test_unmet_expectation_is_one_line_and_exits_with_1(form: Form, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(typer.Exit) as ended:
-        probe_output.show(probe_runs.evaluate(outcome(), LOSS), form, None)
+        probe_output.show(probe_verdicts.evaluate(outcome(), LOSS), form, None)
     assert ended.value.exit_code == 1
     printed = capsys.readouterr()
     lines = (printed.out if form == "table" else printed.err).splitlines()
@@ -79,13 +79,13 @@ def test_unreachable_datacenter_exits_with_3(capsys: pytest.CaptureFixture[str])
 
 
 def test_met_expectations_exit_with_0(capsys: pytest.CaptureFixture[str]) -> None:
-    probe_output.show(probe_runs.evaluate(outcome(), expect.parse("loss<50%, p50<1s")), "table", None)
+    probe_output.show(probe_verdicts.evaluate(outcome(), expect.parse("loss<50%, p50<1s")), "table", None)
     assert capsys.readouterr().out.splitlines()[-1] == "2 expectations met"
 
 
 def test_evaluate_keeps_existing_verdicts() -> None:
-    before = probe_runs.evaluate(outcome(), LOSS)
-    assert len(probe_runs.evaluate(before, LOSS).verdicts) == 2 * len(before.verdicts)
+    before = probe_verdicts.evaluate(outcome(), LOSS)
+    assert len(probe_verdicts.evaluate(before, LOSS).verdicts) == 2 * len(before.verdicts)
 
 
 def test_output_file_replaces_stdout(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -103,10 +103,10 @@ def test_csv_on_stdout_equals_file(tmp_path: Path, capsysbinary: pytest.CaptureF
 
 
 def test_later_expectation_allows_failures() -> None:
-    report = probe_runs.evaluate(outcome(), expect.parse("p50<1s"))
+    report = probe_verdicts.evaluate(outcome(), expect.parse("p50<1s"))
     assert [(each.condition, each.is_met) for each in report.verdicts] == [("p50<1s", True), ("reachable", False)]
-    assert probe_runs.evaluate(report, expect.parse("loss<50%")).succeeded
-    assert probe_runs.evaluate_objective(report, 80.0).succeeded
+    assert probe_verdicts.evaluate(report, expect.parse("loss<50%")).succeeded
+    assert probe_verdicts.evaluate_objective(report, 80.0).succeeded
 
 
 def test_csv_file_has_crlf_line_ends(tmp_path: Path) -> None:
@@ -134,12 +134,12 @@ def test_write_error_is_meshkit_error(tmp_path: Path) -> None:
 @pytest.mark.parametrize("text", ["fast", "p99<", "loss<1ms", ""])
 def test_invalid_expectation_is_usage_error(text: str) -> None:
     with pytest.raises(UsageError, match="--expect: ") as caught:
-        probe_runs.parse_conditions([text])
+        probe_verdicts.parse_conditions([text])
     assert "p99<120ms" in caught.value.hint
 
 
 def test_conditions_of_repeated_options_are_combined() -> None:
-    assert [condition.text for condition in probe_runs.parse_conditions(["p99<1s, loss<1%", "reachable"])] == [
+    assert [condition.text for condition in probe_verdicts.parse_conditions(["p99<1s, loss<1%", "reachable"])] == [
         "p99<1s", "loss<1%", "reachable",
     ]  # fmt: skip
 
@@ -159,7 +159,7 @@ def test_consequences_of_broken_layer_are_not_listed() -> None:
     other = Summary(Series("aks", "eks", "shop", "tcp"), 1_790_000_000.0, 1.0)
     other.add(Sample("refused", "nobody listens"))
     cut = ProbeReport("mesh", 1_790_000_000.0, 1_790_000_001.0, (*windows, other))
-    assert [line for line in probe_remarks(cut) if line.startswith("✘")] == [
+    assert [line for line in probe_remarks.remarks(cut) if line.startswith("✘")] == [
         "✘ aks to eks/mesh-probe-eks: network: 1 of 1 timeout_connect: no answer",
         "✘ aks to eks/shop: tcp: 1 of 1 refused: nobody listens",
     ]

@@ -73,7 +73,7 @@ def bandwidth(
     run = BandwidthRun(settings, price or (), price_file, dry_run=dry_run)
     choice = clusters.find_plain((source, destination))
     if not choice:
-        agents.require_defaults()
+        agents.settings.require_defaults()
     with agents.attend() as caller:
         if choice:
             outcome = measure_plain(caller, choice, agents.settings, run)

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
 import typer
 
+from meshkit.base.events import ignore
 from meshkit.cli import console, output_filter
 from meshkit.probes.control import run_warnings
+from meshkit.probes.control.agent_runs import PreparedRun, RunLength
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
@@ -20,6 +23,16 @@ MAX_AGE_S = 900.0
 """Maximum age of the results to show, in seconds. Older results are deleted to save memory."""
 
 Show = Callable[[Sequence[Summary]], None]
+
+
+def show_run(prepared: PreparedRun) -> ProbeReport:
+    """Send probes and show their results until Ctrl-C. Return the report if all agents end before."""
+    now = time.time()
+    notes = run_warnings.describe_accuracy(prepared.plan.probes)
+    empty = ProbeReport(prepared.federation, began=now, ended=now, windows=(), missing=prepared.missing, notes=notes)
+    quiet = replace(prepared, session=replace(prepared.session, observe=ignore))  # events would disturb the view
+    with open_view(empty) as show:
+        return quiet.run(RunLength(), on_windows=show)
 
 
 def add_windows(report: ProbeReport, windows: Sequence[Summary]) -> ProbeReport:
@@ -62,7 +75,7 @@ def open_view(report: ProbeReport) -> Iterator[Show]:
             nonlocal report
             with lock:
                 report = add_windows(report, windows)
-                view.update(watch_view(report), refresh=True)
+                view.update(watch_view.live(report), refresh=True)
 
         view.refresh()
         yield draw

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe import nodes
-from meshkit.cli.probe.probe_options import AgentOptions, DatacenterOptions, Details, PaceOptions, ReportOptions
+from meshkit.cli.probe.probe_options import AgentOptions, By, DatacenterOptions, Details, PaceOptions, ReportOptions
 
 
 def matrix(
     *,
     pairs: DatacenterOptions,
-    by: nodes.By = None,
+    by: By = None,
     pace: PaceOptions,
     report: ReportOptions,
     details: Details = False,
@@ -39,21 +38,19 @@ def matrix(
       meshkit probe matrix --expect 'p99<120ms, loss<0.1%' --output junit > probes.xml
       meshkit probe matrix --for 5m --output html --write report.html
     """
-    from meshkit.api import plain_probes
-    from meshkit.api.node_probes import NodeRun
+    from meshkit.api import probe_runs
     from meshkit.cli.probe import probe_output
-    from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+    from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
     probe_output.check_file(report.file)
     wanted = ProbeRequest(pairs.sources, pairs.destinations)
+    request = RunRequest(wanted, parse_pace(from_nodes=bool(by), **vars(pace)), report.expect)
     if by:
-        run = NodeRun(wanted, parse_pace(from_nodes=True, **vars(pace)), by, report.expect)
-        nodes.show(nodes.probe(run, clusters, agents), report, details=details)
-        return
-    if plain := agents.find_run(clusters, wanted, parse_pace(**vars(pace)), report.expect):
         with agents.attend() as caller:
-            outcome = plain_probes.probe(caller, plain)
-    else:
-        outcome = clusters.mesh().probe_matrix(pairs.sources, pairs.destinations, expect=report.expect, **vars(pace))
+            nodes = probe_runs.probe_nodes(caller, clusters.any_choice, request, by, agents.settings)
+        probe_output.show_nodes(nodes, report, details=details)
+        return
+    with agents.attend() as caller:
+        outcome = probe_runs.probe_matrix(caller, clusters.any_choice, request, agents.settings)
     has_cells = bool(outcome.links)
     probe_output.show(outcome, report.output, report.file, matrix=has_cells, details=details or not has_cells)

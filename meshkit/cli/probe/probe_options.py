@@ -15,18 +15,23 @@ import typer
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion, terminal
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.shared_options import Yes
 
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
-    from meshkit.api.plain_probes import PlainRun
     from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.plain.plain_settings import AgentSettings
-    from meshkit.probes.specs.probe_request import Pace, ProbeRequest
 
 Form = Literal["table", "json", "junit", "html", "csv"]
+By = Annotated[
+    Literal["node", "zone"] | None,
+    typer.Option(
+        "--by",
+        metavar="UNIT",
+        help="Unit of the results of probes from every node: node or zone (default: one pod probes for its cluster).",
+    ),
+]
 Rate = Annotated[float | None, typer.Option(metavar="N", help="Probes of each kind per second, instead of --interval.")]
 Retries = Annotated[
     int, typer.Option(metavar="N", help="Further attempts of a failed probe. A later success still counts as loss.")
@@ -216,28 +221,5 @@ class AgentOptions:
         return AgentSettings(self.via, self.image, self.source_ranges)
 
     def attend(self) -> AbstractContextManager[Caller]:
-        """Return the caller of an operation on plain clusters."""
+        """Return the caller of an operation that may start pods."""
         return terminal.attend(yes=self.yes, timeout=TIMEOUT)
-
-    def require_defaults(self) -> None:
-        """Raise UsageError for options that a federation would ignore."""
-        refuse_in_federation(via=self.via != "auto", image=self.image, source_range=self.source_ranges)
-
-    def find_run(
-        self, clusters: AnyClusters, wanted: ProbeRequest, timing: Pace, expect: Sequence[str] = ()
-    ) -> PlainRun | None:
-        """Return a run on plain clusters, or None if a federation or only this machine sends the probes."""
-        from meshkit.api.plain_probes import PlainRun
-
-        is_local = wanted.is_local and not (clusters.contexts or clusters.tags)
-        if not is_local and (choice := clusters.find_plain(wanted.places)):
-            return PlainRun(choice, wanted, timing, self.settings, expect)
-        self.require_defaults()
-        return None
-
-
-def refuse_in_federation(**options: object) -> None:
-    """Raise UsageError if one of these options is set."""
-    for option in (f"--{name.replace('_', '-')}" for name, value in options.items() if value):
-        hint = f"remove {option}, or ignore the federation with --no-mesh and --context"
-        raise UsageError(f"{option} applies only to clusters without a federation", hint=hint)

@@ -13,7 +13,8 @@ import typer
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli import console, exit_codes
-from meshkit.cli.probe.probe_options import Form
+from meshkit.cli.probe.probe_options import Form, ReportOptions
+from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report import formatting
 
@@ -99,3 +100,28 @@ def _print_problems(outcome: ProbeReport) -> None:
     for line in report.remarks(outcome):
         if line.startswith("✘"):
             console.say(line)
+
+
+def show_nodes(outcome: NodeReport, report: ReportOptions, *, details: bool = False) -> None:
+    """Print or write a report on nodes. Exit with code 1 after failures, and with code 3 if results are missing."""
+    from meshkit.report.probes import node_formats
+
+    write(_render_nodes(outcome, report.output, details=details), report.file)
+    if report.output != "table" or report.file is not None:
+        for line in node_formats.list_remarks(outcome):
+            if line.startswith(("✘", "?")):
+                console.say(line)
+    exit_codes.exit_unless_healthy(
+        has_failed=outcome.has_failures, is_unreachable=bool(outcome.missing), is_incomplete=not outcome.is_complete
+    )
+
+
+def _render_nodes(outcome: NodeReport, form: Form, *, details: bool) -> str:
+    from meshkit.report.html.node_page import as_html
+    from meshkit.report.probes import node_formats
+
+    if form == "json":
+        return json.dumps(node_formats.as_json(outcome), indent=2, ensure_ascii=False)
+    if form == "table":
+        return node_formats.as_text(outcome, details=details)
+    return {"junit": node_formats.as_junit, "csv": node_formats.as_csv, "html": as_html}[form](outcome)

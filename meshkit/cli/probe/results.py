@@ -10,8 +10,7 @@ from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe import nodes
-from meshkit.cli.probe.probe_options import Details, ReportOptions
+from meshkit.cli.probe.probe_options import By, Details, ReportOptions
 
 SINCE = "24h"
 
@@ -25,7 +24,7 @@ def results(
         str | None,
         typer.Option(metavar="PERCENT", help="Objective for the share of successful probes, such as 99.9."),
     ] = None,
-    by: nodes.By = None,
+    by: By = None,
     details: Details = False,
     report: ReportOptions,
     clusters: AnyClusters,
@@ -53,7 +52,7 @@ def results(
       meshkit probe results --since 7d --output html --write week.html
       meshkit probe results --since 1h --expect 'p99<120ms, loss<0.1%' --output junit
     """
-    from meshkit.api import node_probes, plain_schedules, probe_runs
+    from meshkit.api import node_probes, plain_schedules, probe_verdicts
     from meshkit.cli.probe import probe_output
     from meshkit.probes.evaluation.slo import parse_objective
 
@@ -66,12 +65,12 @@ def results(
     if by:
         with terminal.attend() as caller, denials.explain():
             latest = node_probes.read_latest(caller, choice or clusters.choice, by, report.expect)
-        nodes.show(latest, report, details=details)
+        probe_output.show_nodes(latest, report, details=details)
         return
     if choice:
         with terminal.attend() as caller, denials.explain():
             outcome = plain_schedules.read_results(caller, choice, since, report.expect)
     else:
         outcome = clusters.mesh().probe_results(since=since, expect=report.expect)
-    outcome = probe_runs.evaluate_objective(outcome, percent)
+    outcome = probe_verdicts.evaluate_objective(outcome, percent)
     probe_output.show(outcome, report.output, report.file, details=details or percent is None)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.probe import nodes
-from meshkit.cli.probe.probe_options import AgentOptions, PaceOptions, ReportOptions, Selection
+from meshkit.cli.probe.probe_options import AgentOptions, By, PaceOptions, ReportOptions, Selection
 
 
 def run(
     *,
     selection: Selection,
-    by: nodes.By = None,
+    by: By = None,
     pace: PaceOptions,
     report: ReportOptions,
     clusters: AnyClusters,
@@ -52,22 +51,18 @@ def run(
       meshkit probe run --from aks --mechanism dns --target name=backend.service.consul --target type=SRV
       meshkit probe run aks 10.1.2.3 --mechanism path
     """
-    from meshkit.api import plain_probes
-    from meshkit.api.node_probes import NodeRun
+    from meshkit.api import probe_runs
     from meshkit.cli.probe import probe_output
-    from meshkit.probes.specs.probe_request import ProbeRequest, parse_pace
+    from meshkit.probes.specs.probe_request import ProbeRequest, RunRequest, parse_pace
 
     probe_output.check_file(report.file)
     wanted = ProbeRequest(*selection.ends, **selection.settings)
-    timing = parse_pace(selection.mechanism, from_nodes=bool(by), **vars(pace))
+    request = RunRequest(wanted, parse_pace(selection.mechanism, from_nodes=bool(by), **vars(pace)), report.expect)
     if by:
-        nodes.show(nodes.probe(NodeRun(wanted, timing, by, report.expect), clusters, agents), report)
+        with agents.attend() as caller:
+            nodes = probe_runs.probe_nodes(caller, clusters.any_choice, request, by, agents.settings)
+        probe_output.show_nodes(nodes, report)
         return
-    with probe_output.show_if_interrupted(report.output, report.file):
-        if plain := agents.find_run(clusters, wanted, timing, report.expect):
-            with agents.attend() as caller:
-                outcome = plain_probes.probe(caller, plain)
-        else:
-            options = selection.settings | vars(pace)
-            outcome = clusters.mesh().probe(wanted.sources, wanted.destinations, expect=report.expect, **options)
+    with probe_output.show_if_interrupted(report.output, report.file), agents.attend() as caller:
+        outcome = probe_runs.probe(caller, clusters.any_choice, request, agents.settings)
     probe_output.show(outcome, report.output, report.file)

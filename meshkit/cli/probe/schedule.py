@@ -12,8 +12,7 @@ from meshkit.base.process import invocation
 from meshkit.cli import console, outcomes, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command_classes import App
-from meshkit.cli.probe import nodes
-from meshkit.cli.probe.probe_options import AgentOptions, refuse_in_federation
+from meshkit.cli.probe.probe_options import AgentOptions, By
 from meshkit.cli.shared_options import ChangeOptions, Output, Yes
 
 if TYPE_CHECKING:
@@ -41,7 +40,7 @@ class ScheduleOptions(ChangeOptions):
             "(default: the installed values).",
         ),
     ] = ""
-    by: nodes.By = None
+    by: By = None
 
 
 @app.callback()
@@ -106,6 +105,7 @@ def schedule(
 
 def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptions) -> None:
     from meshkit.api import plain_schedules, probe_schedules
+    from meshkit.probes.plain.plain_settings import refuse_in_federation
 
     by = options.by or ""
     if choice := clusters.find_plain():
@@ -116,7 +116,7 @@ def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptio
         number = len(plan.wanted)
         names = tuple(plan.releases)
     else:
-        agents.require_defaults()
+        agents.settings.require_defaults()
         refuse_in_federation(values=options.values)
         with terminal.attend(yes=agents.yes) as caller:
             result = probe_schedules.schedule(caller, clusters.choice, options.file, by=by, dry_run=options.dry_run)
@@ -217,6 +217,7 @@ def delete(
       meshkit probe schedule delete --tag env=prod --purge
     """
     from meshkit.api import plain_schedules
+    from meshkit.probes.plain.plain_settings import refuse_in_federation
 
     if choice := clusters.find_plain():
         with AgentOptions(yes=yes).attend() as caller:

@@ -1,8 +1,9 @@
 """Run probes from all sources at the same time, and create the report.
 
-A ``ProbePlan`` has the probes of each source. meshkit runs a command in the source's agent through exec, or the
-agent's program on this machine. Both read a request from stdin and write one result per line to stdout. So runs need
-no open port, and process lists show no secrets.
+A ``PreparedRun`` has running agents, and a ``ProbePlan`` with the probes of each source. It works the same way with and
+without a mesh. meshkit runs a command in the source's agent through exec, or the agent's program on this machine. Both
+read a request from stdin and write one result per line to stdout. So runs need no open port, and process lists show no
+secrets.
 
 A source that fails counts as missing, and the others continue. After Ctrl-C, ``RunInterrupted`` carries the results
 so far. The report compares each series with its expectations, and the results of all agents with each other.
@@ -17,7 +18,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import IO, Any
@@ -58,7 +59,7 @@ GetIdentity = Callable[[str, str], Mapping[str, str]]
 
 
 class RunInterrupted(KeyboardInterrupt):
-    """Ctrl-C during a run, with the results so far. ``report_interruption`` adds the report if there are any."""
+    """Ctrl-C during a run, with the results so far. ``PreparedRun.run`` adds the report if there are any."""
 
     def __init__(self, windows: Sequence[Summary], missing: Mapping[str, str]) -> None:
         super().__init__()
@@ -110,6 +111,50 @@ class RunLength:
             handshakes_s = MAX_PAUSE_S * sum(probe.uses_tls for probe in probes)
             return self.count * max(interval_s, handshakes_s) + last
         return float("inf")
+
+
+Allow = Callable[[RunLength, list[str]], AbstractContextManager[None]]
+"""A function that opens the probes' network path for the length of a run. It adds its problems to a list of notes."""
+
+
+@dataclass(frozen=True)
+class PreparedRun:
+    """Agents that are ready to probe. ``missing`` contains the reason for each cluster without an agent."""
+
+    session: AnySession
+    plan: ProbePlan
+    missing: Mapping[str, str] = field(default_factory=dict)
+    federation: str = ""
+    get_identity: GetIdentity = lambda *_: {}
+    allow: Allow = lambda *_: nullcontext()
+
+    def run(self, length: RunLength, *, on_windows: OnWindows = lambda _: None) -> ProbeReport:
+        """Send the probes, and return the report. ``on_windows`` receives new results from one thread at a time."""
+        began = time.time()
+        notes = list(self.plan.notes)
+        try:
+            with self.allow(length, notes):
+                windows, lost = collect_windows(
+                    self.session, self.plan, length, on_windows=on_windows, get_identity=self.get_identity
+                )
+        except RunInterrupted as interrupt:
+            if interrupt.windows:
+                interrupt.report = self._report(interrupt.windows, interrupt.missing, began, (INTERRUPTED, *notes))
+            raise
+        return self._report(windows, lost, began, notes)
+
+    def _report(
+        self, windows: Sequence[Summary], lost: Mapping[str, str], began: float, notes: Sequence[str]
+    ) -> ProbeReport:
+        return create_report(
+            self.federation,
+            windows,
+            get_expectations(self.plan),
+            began=began,
+            missing={**self.missing, **lost},
+            floors=self.plan.floors,
+            notes=notes,
+        )
 
 
 @dataclass(frozen=True)
@@ -259,18 +304,6 @@ def collect_windows(
     return run.windows, run.missing
 
 
-@contextmanager
-def report_interruption(create: Callable[[Sequence[Summary], Mapping[str, str]], ProbeReport]) -> Iterator[None]:
-    """Add a report to the RunInterrupted of a block. ``create`` takes the results and the missing sources."""
-    try:
-        yield
-    except RunInterrupted as interrupt:
-        if interrupt.windows:
-            report = create(interrupt.windows, interrupt.missing)
-            interrupt.report = replace(report, notes=(INTERRUPTED, *report.notes))
-        raise
-
-
 def get_expectations(plan: ProbePlan) -> dict[Series, tuple[str, ...]]:
     """Return the expected results of each series."""
     return group_expectations(probe for probes in plan.probes.values() for probe in probes)
@@ -380,28 +413,3 @@ def _explain_permissions(summaries: Iterable[Summary], federation: str) -> Itera
     for source in sorted({summary.series.source for summary in summaries if NOT_PERMITTED in summary.reasons}):
         name, fix = ("this machine", "run meshkit as root") if source == LOCAL else (source, in_cluster)
         yield f"{name} has no permission to send raw packets: {fix}"
-
-
-@dataclass(frozen=True)
-class PreparedRun:
-    """Agents that are ready to probe. ``missing`` contains the reason for each cluster without an agent."""
-
-    session: AnySession
-    plan: ProbePlan
-    missing: Mapping[str, str]
-    federation: str = ""
-
-    def run(self, length: RunLength, *, on_windows: OnWindows) -> ProbeReport:
-        """Send the probes, and return the report."""
-        began = time.time()
-        plan = self.plan
-
-        def report(windows: Sequence[Summary], lost: Mapping[str, str]) -> ProbeReport:
-            expected = get_expectations(plan)
-            missing = {**self.missing, **lost}
-            return create_report(
-                self.federation, windows, expected, began=began, missing=missing, floors=plan.floors, notes=plan.notes
-            )
-
-        with report_interruption(report):
-            return report(*collect_windows(self.session, plan, length, on_windows=on_windows))

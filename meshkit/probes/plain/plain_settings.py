@@ -39,6 +39,17 @@ class AgentSettings:
             if not _is_cidr(text):
                 raise UsageError(f"--source-range: invalid CIDR {text!r}", hint="use a range such as 203.0.113.0/24")
 
+    def require_defaults(self) -> None:
+        """Raise UsageError for options that a federation would ignore."""
+        refuse_in_federation(via=self.via != AUTO, image=self.image, source_range=self.source_ranges)
+
+
+def refuse_in_federation(**options: object) -> None:
+    """Raise UsageError if one of these options is set."""
+    for option in (f"--{name.replace('_', '-')}" for name, value in options.items() if value):
+        hint = f"remove {option}, or ignore the federation with --no-mesh and --context"
+        raise UsageError(f"{option} applies only to clusters without a federation", hint=hint)
+
 
 def _is_cidr(text: str) -> bool:
     try:

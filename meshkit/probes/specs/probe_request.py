@@ -277,6 +277,15 @@ class Pace:
         return get_longest_s(self.timeout_s, self.retries)
 
 
+@dataclass(frozen=True)
+class RunRequest:
+    """What a run probes, at which pace, and the conditions for its results."""
+
+    wanted: ProbeRequest
+    timing: Pace
+    expect: Sequence[str] = ()
+
+
 def parse_pace(  # noqa: PLR0913 - the options of the command
     mechanism: str = "",
     *,

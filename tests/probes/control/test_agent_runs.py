@@ -36,6 +36,10 @@ def probe(source: str, port: int, *, timeout_s: float = 2.0, expect: tuple[str, 
     return Probe(f"p/{source}", series, TcpTarget("127.0.0.1", port), 0.05, timeout_s, expect)
 
 
+def run_in_mesh(context, resolved, length, **options):
+    return mesh_runs.prepare_run(context, resolved).run(length, **options)
+
+
 def plan(port: int, *sources: str, expect: tuple[str, ...] = ()) -> MeshPlan:
     return MeshPlan({source: (probe(source, port, expect=expect),) for source in sources})
 
@@ -43,7 +47,7 @@ def plan(port: int, *sources: str, expect: tuple[str, ...] = ()) -> MeshPlan:
 def test_results_arrive_during_the_run(mesh: FakeFederation) -> None:
     seen: list[Summary] = []
     with responders.tcp(lambda connection: connection.recv(1)) as port:
-        outcome = mesh_runs.run_probes(
+        outcome = run_in_mesh(
             mesh.context(), plan(port, "aks", "eks", LOCAL), RunLength(count=3), on_windows=seen.extend
         )
     assert {series.source: summary.sent for series, summary in outcome.summaries.items()} == {
@@ -57,7 +61,7 @@ def test_results_arrive_during_the_run(mesh: FakeFederation) -> None:
 
 def test_results_are_compared_with_expectations(mesh: FakeFederation) -> None:
     refused = plan(responders.closed_port(), "aks", expect=("reachable", "refused"))
-    outcome = mesh_runs.run_probes(mesh.context(), refused, RunLength(count=2))
+    outcome = run_in_mesh(mesh.context(), refused, RunLength(count=2))
     assert [(verdict.condition, verdict.is_met) for verdict in outcome.verdicts] == [
         ("reachable", False),
         ("refused", True),
@@ -68,7 +72,7 @@ def test_results_are_compared_with_expectations(mesh: FakeFederation) -> None:
 def test_unreachable_cluster_is_missing(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].faults.unreachable = True
     with responders.tcp(lambda connection: connection.recv(1)) as port:
-        outcome = mesh_runs.run_probes(mesh.context(), plan(port, "aks", "eks"), RunLength(count=1))
+        outcome = run_in_mesh(mesh.context(), plan(port, "aks", "eks"), RunLength(count=1))
     assert outcome.missing == {"eks": "can't connect to the API server"}
     assert [series.source for series in outcome.summaries] == ["aks"]
     assert not outcome.succeeded
@@ -101,7 +105,7 @@ def _not_windows() -> Iterator[bytes]:
 )
 def test_agent_error_is_reported(mesh: FakeFederation, answers: object, reason: str) -> None:
     mesh.clusters["aks"].agents.answers = answers  # type: ignore[assignment]
-    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
+    outcome = run_in_mesh(mesh.context(), plan(1, "aks"), RunLength(count=1))
     assert outcome.missing == {"aks": reason}
 
 
@@ -126,7 +130,7 @@ def cut_after(mesh, *parts):
 )
 def test_run_continues_after_lost_connection_and_reports_gap(mesh, length, key, requested):
     cut_after(mesh, 3, 0, 4, 3)
-    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), length)
+    outcome = run_in_mesh(mesh.context(), plan(1, "aks"), length)
     assert [each[key] for each in mesh.clusters["aks"].agents.requests] == requested
     assert ([each.sent for each in outcome.summaries.values()], outcome.missing) == ([10], {})
     assert mesh.events.count(Note(agent_runs.RESUMED, "aks")) == 2
@@ -134,19 +138,19 @@ def test_run_continues_after_lost_connection_and_reports_gap(mesh, length, key, 
 
 def test_source_is_missing_if_no_connection_lasts(mesh):
     cut_after(mesh, *[0] * 20)
-    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
+    outcome = run_in_mesh(mesh.context(), plan(1, "aks"), RunLength(count=1))
     assert outcome.missing == {"aks": "lost the connection to the pod"}
 
 
 def test_forbidden_exec_is_reported(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.forbid("create", "pods/exec")
-    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
+    outcome = run_in_mesh(mesh.context(), plan(1, "aks"), RunLength(count=1))
     assert "cannot create resource pods/exec" in outcome.missing["aks"]
 
 
 def test_local_program_error_is_reported(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", "/usr/bin/false")
-    outcome = mesh_runs.run_probes(mesh.context(), plan(1, LOCAL), RunLength(count=1))
+    outcome = run_in_mesh(mesh.context(), plan(1, LOCAL), RunLength(count=1))
     assert outcome.missing == {LOCAL: "the probe agent ended before the run was complete"}
 
 
@@ -154,7 +158,7 @@ def test_local_program_error_is_reported(mesh: FakeFederation, monkeypatch: pyte
 def test_run_ends_at_deadline(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
     monkeypatch.setattr(agent_runs, "GRACE_S", -6.0)  # of the 7 s that it takes at most
     with responders.tcp(lambda connection: connection.recv(1)) as port:
-        outcome = mesh_runs.run_probes(mesh.context(), plan(port, source), RunLength(count=100))
+        outcome = run_in_mesh(mesh.context(), plan(port, source), RunLength(count=100))
     assert source in outcome.missing
 
 
@@ -165,7 +169,7 @@ def test_unexpected_error_is_raised(mesh: FakeFederation) -> None:
 
     mesh.clusters["aks"].agents.answers = broken
     with pytest.raises(KeyError):
-        mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
+        run_in_mesh(mesh.context(), plan(1, "aks"), RunLength(count=1))
 
 
 def test_unexpected_error_stops_other_sources(mesh: FakeFederation) -> None:
@@ -175,7 +179,7 @@ def test_unexpected_error_stops_other_sources(mesh: FakeFederation) -> None:
 
     mesh.clusters["eks"].agents.answers = broken
     with responders.tcp(lambda connection: connection.recv(1)) as port, pytest.raises(KeyError):
-        mesh_runs.run_probes(mesh.context(), plan(port, "aks", "eks"), RunLength())
+        run_in_mesh(mesh.context(), plan(port, "aks", "eks"), RunLength())
 
 
 def test_ctrl_c_stops_all_sources_within_a_second(mesh: FakeFederation) -> None:
@@ -188,9 +192,7 @@ def test_ctrl_c_stops_all_sources_within_a_second(mesh: FakeFederation) -> None:
             os.kill(os.getpid(), signal.SIGINT)
 
     with responders.tcp(lambda connection: connection.recv(1)) as port, pytest.raises(KeyboardInterrupt):
-        mesh_runs.run_probes(
-            mesh.context(), plan(port, "aks", "eks", LOCAL), RunLength(window_s=0.1), on_windows=ctrl_c
-        )
+        run_in_mesh(mesh.context(), plan(port, "aks", "eks", LOCAL), RunLength(window_s=0.1), on_windows=ctrl_c)
     assert time.monotonic() - sent[0] < 1.0
 
 
@@ -204,7 +206,7 @@ def test_interrupt_removes_temporary_intentions(mesh: FakeFederation) -> None:
     with responders.tcp(lambda connection: connection.recv(1)) as port:
         both = MeshPlan(plan(port, "aks", "eks").probes, pairs=resolved.pairs)
         with pytest.raises(KeyboardInterrupt):
-            mesh_runs.run_probes(context, both, RunLength(for_s=600.0, window_s=0.1), on_windows=interrupt)
+            run_in_mesh(context, both, RunLength(for_s=600.0, window_s=0.1), on_windows=interrupt)
     consul = context.consul("aks")
     assert temporary_intentions.read_user_entries(consul) == tuple(consul.config_entries("service-intentions"))
 
@@ -221,7 +223,7 @@ def test_temporary_intentions_last_as_long_as_the_run(mesh: FakeFederation) -> N
     for cluster in mesh.clusters.values():
         cluster.agents.answers = watching
     resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
-    assert mesh_runs.run_probes(context, resolved, RunLength(count=1)).missing == {}
+    assert run_in_mesh(context, resolved, RunLength(count=1)).missing == {}
     assert during == [before + 2, before + 2]
     assert len(context.consul("aks").config_entries("service-intentions")) == before
 
@@ -235,7 +237,7 @@ def test_remaining_intentions_are_noted(mesh: FakeFederation) -> None:
         yield END
 
     mesh.clusters["aks"].agents.answers = mesh.clusters["eks"].agents.answers = going_away
-    outcome = mesh_runs.run_probes(context, resolved, RunLength(count=1))
+    outcome = run_in_mesh(context, resolved, RunLength(count=1))
     assert outcome.missing.keys() <= {"aks"}
     note = outcome.notes[-1]
     assert note.startswith("can't delete the intentions of this run: aks: can't connect to the API server")
@@ -247,7 +249,7 @@ def test_remaining_intentions_are_noted(mesh: FakeFederation) -> None:
     assert len(consul.config_entries("service-intentions")) == 3
     mesh.clock.advance(3600.0)
     mesh.clusters["aks"].agents.answers = mesh.clusters["eks"].agents.answers = lambda: iter([END])
-    mesh_runs.run_probes(context, resolved, RunLength(count=1))
+    run_in_mesh(context, resolved, RunLength(count=1))
     assert len(consul.config_entries("service-intentions")) == 1
 
 
@@ -262,7 +264,7 @@ def test_interrupt_reports_remaining_intentions(mesh: FakeFederation) -> None:
     with responders.tcp(lambda connection: connection.recv(1)) as port:
         one = MeshPlan(plan(port, "eks").probes, pairs=resolved.pairs)
         with pytest.raises(KeyboardInterrupt):
-            mesh_runs.run_probes(context, one, RunLength(for_s=600.0, window_s=0.1), on_windows=interrupt)
+            run_in_mesh(context, one, RunLength(for_s=600.0, window_s=0.1), on_windows=interrupt)
     (note,) = [event for event in mesh.events if isinstance(event, Note)]
     assert note.text.startswith("can't delete the intentions of this run")
 
@@ -276,7 +278,7 @@ def test_run_continues_without_temporary_intentions(mesh: FakeFederation, monkey
     resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", layers=("mesh",)),))
     monkeypatch.setattr(FakeConsul, "write_config_entry", forbidden)
     mesh.clusters["aks"].agents.answers = mesh.clusters["eks"].agents.answers = lambda: iter([END])
-    outcome = mesh_runs.run_probes(context, resolved, RunLength(count=1))
+    outcome = run_in_mesh(context, resolved, RunLength(count=1))
     assert outcome.missing == {}
     assert outcome.notes[-1].endswith("so the mesh may deny their requests: aks: consul: Permission denied")
 
@@ -291,13 +293,13 @@ def test_concurrent_runs_share_temporary_intentions(mesh: FakeFederation) -> Non
 
     def second() -> Iterator[bytes]:
         mesh.clusters["aks"].agents.answers = lambda: iter([END])
-        mesh_runs.run_probes(mesh.context(), resolved, RunLength(count=1))
+        run_in_mesh(mesh.context(), resolved, RunLength(count=1))
         during.append(count())
         yield END
 
     mesh.clusters["aks"].agents.answers = second
     before = count()
-    mesh_runs.run_probes(context, resolved, RunLength(count=1))
+    run_in_mesh(context, resolved, RunLength(count=1))
     assert during == [before + 1]
     assert count() == before
 
@@ -308,7 +310,7 @@ def test_run_works_without_primary(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].faults.unreachable = True
     for cluster in mesh.clusters.values():
         cluster.agents.answers = lambda: iter([END])
-    outcome = mesh_runs.run_probes(mesh.context(), resolved, RunLength(count=1))
+    outcome = run_in_mesh(mesh.context(), resolved, RunLength(count=1))
     assert list(outcome.missing) == ["aks"]
 
 
@@ -318,7 +320,7 @@ def test_unreachable_primary_is_skipped(mesh: FakeFederation) -> None:
     resolved = mesh_runs.resolve_probes(context, (ProbeSpec("clouds", sources=("eks",), layers=("mesh",)),))
     mesh.clusters["eks"].agents.answers = lambda: iter([END])
     before = mesh.clusters["aks"].faults.calls
-    outcome = mesh_runs.run_probes(context, resolved, RunLength(count=1))
+    outcome = run_in_mesh(context, resolved, RunLength(count=1))
     assert mesh.clusters["aks"].faults.calls == before
     assert outcome.notes[-1].endswith("so the mesh may deny their requests: aks: can't connect to the API server")
 
@@ -327,7 +329,7 @@ def test_key_is_only_in_the_request(mesh: FakeFederation) -> None:
     mesh.clusters["aks"].agents.answers = lambda: iter([END])
     wanted = ProbeSpec("s", SERVICE, ("aks",), ("eks",), target={"service": "mesh-probe-eks", "as": "frontend"})
     context = mesh.context()
-    outcome = mesh_runs.run_probes(context, mesh_runs.resolve_probes(context, (wanted,)), RunLength(count=1))
+    outcome = run_in_mesh(context, mesh_runs.resolve_probes(context, (wanted,)), RunLength(count=1))
     (request,) = mesh.clusters["aks"].agents.requests
     assert request["identities"]["frontend"]["key"] == "canary-key of frontend"
     assert "canary-key" not in repr(outcome) + repr(mesh.events)

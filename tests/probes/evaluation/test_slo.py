@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.api.probe_runs import evaluate_objective
+from meshkit.api.probe_verdicts import evaluate_objective
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli.probe.probe_output import render
 from meshkit.probes.evaluation import expect, slo

@@ -47,7 +47,7 @@ def pair() -> Iterator[tuple[socket.socket, socket.socket]]:
         yield here, there
 
 
-def descriptors() -> int:
+def count_descriptors() -> int:
     return len(list(Path("/dev/fd").iterdir()))
 
 
@@ -295,7 +295,7 @@ def test_deadlines_of_ended_probes_are_removed(loop: Loop, pair: tuple[socket.so
 
 
 def test_close_ends_probes_and_closes_descriptors() -> None:
-    before = descriptors()
+    before = count_descriptors()
     loop = Loop()
 
     def steps(_: Sample) -> Steps:
@@ -306,7 +306,7 @@ def test_close_ends_probes_and_closes_descriptors() -> None:
     ended = start(loop, steps)
     loop.close()
     assert not ended
-    assert descriptors() == before
+    assert count_descriptors() == before
 
 
 def test_event_age_is_time_since_previous_poll(loop: Loop, pair: tuple[socket.socket, socket.socket]) -> None:
@@ -363,7 +363,7 @@ def poller(request, monkeypatch):
 
 
 @pytest.fixture
-def poller_descriptors():
+def descriptors():
     """Yield two writable descriptors."""
     first, second = socket.socketpair()
     with first, second:

@@ -9,7 +9,6 @@ the service. For the formats, see https://github.com/hashicorp/consul/blob/v1.22
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -27,22 +26,16 @@ from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.mesh_request import Pair
 from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
 from meshkit.probes.control.agent_runs import (
-    OnWindows,
+    PreparedRun,
     ProbePlan,
     RunLength,
-    collect_windows,
-    create_report,
-    get_expectations,
-    report_interruption,
 )
 from meshkit.probes.evaluation.connection_layers import MESH, NETWORK, RPC
-from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe, ProbeTarget
-from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.sample import Series
 
@@ -209,23 +202,15 @@ class _Builder:
 NO_INTENTIONS = "can't create temporary intentions for the probes, so the mesh may deny their requests"
 
 
-def run_probes(
-    context: Context, plan: MeshPlan, length: RunLength, *, on_windows: OnWindows = lambda _: None
-) -> ProbeReport:
-    """Run probes and return the report. ``on_windows`` receives new results from one thread at a time."""
-    began = time.time()
-    notes = list(plan.notes)
-
-    def report(windows: Sequence[Summary], missing: Mapping[str, str]) -> ProbeReport:
-        name = context.federation.name
-        expected = get_expectations(plan)
-        return create_report(name, windows, expected, began=began, missing=missing, floors=plan.floors, notes=notes)
-
-    with report_interruption(report), _allow_probes(context, plan, length, notes):
-        windows, missing = collect_windows(
-            context, plan, length, on_windows=on_windows, get_identity=partial(get_identity, context)
-        )
-    return report(windows, missing)
+def prepare_run(context: Context, plan: MeshPlan) -> PreparedRun:
+    """Return a run in the mesh probes, which gets its certificates and intentions when it starts."""
+    return PreparedRun(
+        context,
+        plan,
+        federation=context.federation.name,
+        get_identity=partial(get_identity, context),
+        allow=partial(_allow_probes, context, plan),
+    )
 
 
 @contextmanager
