@@ -175,9 +175,10 @@ class ElectionError(UnreachableError):
 
 
 class DeadlineError(MeshkitError):
-    """A condition was not met before its deadline."""
+    """A condition was not met before its deadline. After a wait, ``reason`` is what was still missing."""
 
     code = "timed_out"
+    reason = ""
 
 
 class CombinedError(MeshkitError):

@@ -194,7 +194,9 @@ class Session(Generic[C]):
             if waited_s >= limit:
                 detail = "\n".join(filter(None, (watcher.describe() for watcher in watchers)))
                 hint = hint or next((watcher.hint for watcher in watchers), "")
-                raise DeadlineError(f"timed out after {limit:g} s: {reason}", hint=hint, detail=detail, scope=scope)
+                timeout = DeadlineError(f"timed out after {limit:g} s: {reason}", hint=hint, detail=detail, scope=scope)
+                timeout.reason = reason
+                raise timeout
             self.observe(Progress(task, reason, scope))
             self.clock.sleep(max(POLL_S, min(POLL_SHARE * waited_s, MAX_POLL_S, limit - waited_s)))
 

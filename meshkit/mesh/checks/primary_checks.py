@@ -13,6 +13,7 @@ from meshkit.base.model.federation_state import ConsulState, FederationState
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.mesh.checks import health_check, link_checks
 from meshkit.mesh.checks.health_check import Check
+from meshkit.mesh.consul import acl
 from meshkit.mesh.consul.config_entries import ANY, GATEWAY_MODE
 
 
@@ -79,7 +80,8 @@ NO_CONNECTION = re.compile(
     r"|i/o (timeout|deadline)|connection (refused|reset)|EOF"
 )
 """Consul's errors for a request that the primary datacenter hasn't answered."""
-WRONG_SETTINGS = re.compile(r"ACL not found|Permission denied|is disabled")
+REFUSED_TOKEN = re.compile(r"ACL not found|Permission denied")
+"""Consul's errors for a replication token that the primary refuses."""
 
 
 def _find_replication_problem(state: FederationState) -> Problems:
@@ -92,7 +94,8 @@ def _find_replication_problem(state: FederationState) -> Problems:
             fix = (
                 f"repair the link to {primary}; replication then resumes. {link_checks.format_trace(dc.name, primary)}"
             )
-        causes = () if WRONG_SETTINGS.search(reason) else health_check.QUERY_FAULTS
+        is_misconfigured = reason == acl.REPLICATION_DISABLED or REFUSED_TOKEN.search(reason)
+        causes = () if is_misconfigured else health_check.QUERY_FAULTS
         yield Problem(f"{dc.name}: {reason}", dc.name, fix=fix, destination=primary, caused_by=causes)
 
 

@@ -18,6 +18,8 @@ SERVER_DESCRIPTION = "Server Token for "
 Secondaries use the replication token instead. After a rotation, so does the primary until the next Helm upgrade.
 """
 
+REPLICATION_DISABLED = "ACL replication is disabled"
+
 POLICIES = {
     # The rules of the official chart. Replicating tokens with their secrets requires acl = "write".
     "meshkit-replication": """
@@ -132,7 +134,7 @@ def tokens(datacenters: Sequence[str]) -> tuple[TokenSpec, ...]:
 def find_replication_problem(status: Mapping[str, Any]) -> str:
     """Return why a secondary datacenter does not replicate ACLs, or an empty string."""
     if not status.get("Enabled"):
-        return "ACL replication is disabled"
+        return REPLICATION_DISABLED
     if not status.get("Running"):
         return "ACL replication is not running"
     # Times in RFC 3339 format can be compared as text.

@@ -50,7 +50,7 @@ from meshkit.mesh.federation.state_files import (
     is_intact,
 )
 from meshkit.mesh.pki import certs
-from meshkit.mesh.pki.authority import PASSPHRASE_HINT, RESTORE_HINT, Authority, combine_copies, examine_key
+from meshkit.mesh.pki.authority import PASSPHRASE_HINT, Authority, combine_copies, examine_key
 from meshkit.mesh.pki.certs import CertProfile
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
@@ -182,7 +182,7 @@ class State:
         try:
             imported = Authority.load(content, passphrase if ENCRYPTED in content else None).certificate_pem
         except MeshkitError as error:
-            if error.hint == RESTORE_HINT:
+            if error.code != "ca_key_locked":
                 error.hint = "export the CA key again: meshkit ca export FILE"
             raise
         if not certificates.startswith(imported):

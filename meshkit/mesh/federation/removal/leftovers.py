@@ -14,6 +14,7 @@ from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.protected_objects import CLAIM
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
 from meshkit.mesh.federation import markers, mesh_components
 from meshkit.mesh.federation.charts.chart_choice import get_chart
@@ -25,13 +26,7 @@ from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE
 TIMEOUT_S = 10.0
 """The time in seconds by which reading the clusters may delay the error."""
 
-NOUNS = {
-    "pod": "pod",
-    "persistentvolumeclaim": "volume claim",
-    "service": "Service",
-    "secret": "Secret",
-    "configmap": "ConfigMap",
-}
+NOUNS = {"Pod": "pod", CLAIM: "volume claim", "Service": "Service", "Secret": "Secret", "ConfigMap": "ConfigMap"}
 T = TypeVar("T")
 
 
@@ -136,10 +131,10 @@ def _describe(context: Context, dc: Datacenter) -> str:
     releases = (CONSUL_RELEASE, PROBE_RELEASE, SCHEDULE_RELEASE)
     parts = [f"Helm release {name}" for name in releases if helm.release(name, dc.namespace)]
     objects = list(teardown.find_leftovers(context, dc))
-    if (gateway := f"service/{GATEWAY_SERVICE}") in objects:
+    if (gateway := Ref("Service", GATEWAY_SERVICE, dc.namespace)) in objects:
         objects.remove(gateway)
         parts.append(f"load balancer {GATEWAY_SERVICE}")
-    counts = Counter(name.partition("/")[0] for name in objects)
+    counts = Counter(ref.kind for ref in objects)
     for kind, noun in NOUNS.items():
         if count := counts[kind]:
             parts.append(f"{count} {noun}s" if count > 1 else f"1 {noun}")

@@ -19,7 +19,7 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Progress, Started
-from meshkit.base.kubernetes import MANAGED_SELECTOR, kubectl
+from meshkit.base.kubernetes import MANAGED_SELECTOR, get_name, kubectl
 from meshkit.base.model.changes import Deletion
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import deletion_plans, own_namespaces
@@ -190,10 +190,10 @@ def remove_wan_members(context: Context, gone: tuple[Datacenter, ...]) -> None:
         context.each(lambda dc: _remove_members(context, dc, names), remaining)
 
 
-def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[str]:
-    """Yield meshkit's objects that are still in a cluster, as kind/name."""
-    for ref in (*list_secrets(context, datacenter), *list_claims(context, datacenter)):
-        yield str(ref)
+def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[Ref]:
+    """Yield meshkit's objects that are still in a cluster."""
+    yield from list_secrets(context, datacenter)
+    yield from list_claims(context, datacenter)
     selections = (
         ("Service", MANAGED_SELECTOR),
         ("ConfigMap", MANAGED_SELECTOR),
@@ -204,7 +204,7 @@ def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[str]:
     )
     for kind, selector in selections:
         for found in context.kube[datacenter.name].list(kind, datacenter.namespace, selector=selector):
-            yield f"{kind.lower()}/{found['metadata']['name']}"
+            yield Ref(kind, get_name(found), datacenter.namespace)
 
 
 def _remove_datacenter(context: Context, dc: Datacenter) -> None:
@@ -244,7 +244,8 @@ def _describe_gitops_workloads(context: Context, dc: Datacenter) -> str:
 
 
 def _describe_leftovers(context: Context, dc: Datacenter) -> str:
-    left = [name for name in find_leftovers(context, dc) if name != f"configmap/{FEDERATION_CONFIGMAP}"]
+    marker = Ref("ConfigMap", FEDERATION_CONFIGMAP, dc.namespace)
+    left = [str(ref) for ref in find_leftovers(context, dc) if ref != marker]
     left += get_chart(context.federation).removal.find_leftovers(context.kube[dc.name], dc)
     return f"not deleted yet: {', '.join(left)}" if left else ""
 

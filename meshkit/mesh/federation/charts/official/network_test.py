@@ -286,7 +286,7 @@ class _ClusterTest:
         try:
             self._context.wait(TASK, self._dc.name, pending, timeout_s=left_s, pods={self._dc.name: f"component={job}"})
         except DeadlineError as error:
-            raise MeshkitError(error.text.partition(": ")[2]) from error
+            raise MeshkitError(error.reason) from error
         return self._get_pod(job)
 
     def _get_pod(self, job: str) -> Manifest:
