@@ -21,9 +21,9 @@ from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
 from meshkit.mesh.federation.state_directory import FederationIdentity, State
 from meshkit.provision.clouds import LAB
-from meshkit.provision.cluster_inventory import Inventory, list_federations
 from meshkit.provision.cluster_losses import Losses, UnplannedError, require
 from meshkit.provision.cluster_records import Plan, Record
+from meshkit.provision.provision_inventory import Inventory, list_federations
 from meshkit.provision.provisioner import Provisioner, find_other_key
 from meshkit.report import provision_output
 

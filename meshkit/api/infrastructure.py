@@ -19,8 +19,8 @@ from meshkit.mesh.federation.state_directory import FederationIdentity, State
 from meshkit.provision import tofu_configuration
 from meshkit.provision.cloud_provider import CloudProvider
 from meshkit.provision.clouds import CLOUDS
-from meshkit.provision.cluster_inventory import Inventory, list_federations
 from meshkit.provision.lab_provider import LabProvider
+from meshkit.provision.provision_inventory import Inventory, list_federations
 from meshkit.provision.provisioner import Provisioner
 from meshkit.report.provision_output import sum_cost
 

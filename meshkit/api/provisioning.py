@@ -30,8 +30,8 @@ from meshkit.mesh.federation.mesh_yaml.mesh_file import DIGITS, MeshFile
 from meshkit.mesh.federation.state_directory import State
 from meshkit.provision import provisioned_contexts, quota_check
 from meshkit.provision.clouds import LAB
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_records import Plan
+from meshkit.provision.provision_inventory import Inventory
 from meshkit.provision.provisioner import Provisioner
 from meshkit.report import provision_output
 

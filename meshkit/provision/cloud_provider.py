@@ -29,9 +29,9 @@ from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.provision import cluster_losses, provisioned_contexts, tofu, tofu_configuration, tofu_failures
 from meshkit.provision.clouds import CLOUDS
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_losses import Losses
 from meshkit.provision.cluster_records import Access, Plan, Record
+from meshkit.provision.provision_inventory import Inventory
 from meshkit.provision.tofu import PLAN, Transcript, Workspace
 from meshkit.provision.tofu_configuration import LEFTOVERS, MODULES
 

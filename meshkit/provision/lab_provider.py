@@ -11,9 +11,9 @@ from meshkit.base.process.threads import Pool
 from meshkit.lab import cluster_registry, lab, lab_pki, lab_preflight, own_contexts, packages, toolchain, wan
 from meshkit.lab.traffic.traffic_settings import SettingsChange
 from meshkit.provision import cluster_losses, provisioned_contexts
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_losses import Losses
 from meshkit.provision.cluster_records import Plan, Record
+from meshkit.provision.provision_inventory import Inventory
 from meshkit.provision.provisioned_contexts import CONFLICT
 
 DELAY_S = 0.035

@@ -20,8 +20,8 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.lab import own_contexts
 from meshkit.provision.clouds import CLOUDS
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_records import Access, Record
+from meshkit.provision.provision_inventory import Inventory
 
 CONFLICT = "rename the datacenter, or replace its key cloud with context to use the existing cluster"
 

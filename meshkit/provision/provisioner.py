@@ -11,10 +11,10 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.provision import cluster_losses, cluster_records, tofu_configuration
 from meshkit.provision.clouds import LAB
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_losses import Losses
 from meshkit.provision.cluster_records import Plan, Record
 from meshkit.provision.cluster_spec import ClusterSpec
+from meshkit.provision.provision_inventory import Inventory
 
 FIXED = ("cloud", "region", "account", "subnets", "network", "zones")
 """Settings that need a new cluster. OpenTofu would lose track of the old one, or leave its volumes without nodes."""

@@ -25,8 +25,8 @@ from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.provision.cloud_quotas import Account, Ask, AwsAccount, AzureAccount, GoogleAccount, Quota
 from meshkit.provision.clouds import CLOUDS
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_records import Plan, Record
+from meshkit.provision.provision_inventory import Inventory
 
 ACCOUNTS: dict[str, Callable[[str, Ask], Account]] = {"aws": AwsAccount, "azure": AzureAccount, "gcp": GoogleAccount}
 SKIP = "if the check is wrong, add --skip-quota-check"

@@ -9,9 +9,9 @@ from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.provision import quota_check
-from meshkit.provision.cluster_inventory import Inventory
 from meshkit.provision.cluster_records import Plan, Record
 from meshkit.provision.cluster_spec import ClusterSpec
+from meshkit.provision.provision_inventory import Inventory
 
 REGIONS = {"aws": "eu-west-1", "azure": "swedencentral", "gcp": "europe-west1"}
 STANDARD = "L-1216C47A"

@@ -20,8 +20,8 @@ from urllib3.connection import HTTPConnection
 
 from meshkit.base.errors import UsageError
 from meshkit.base.protocols.proxy_exceptions import LOOPBACK, is_exempt
-from meshkit.clusters.backends import tls_connections
-from meshkit.clusters.backends.tls_connections import SocksError
+from meshkit.clusters.backends import server_connections
+from meshkit.clusters.backends.server_connections import SocksError
 
 SOCKS = ("socks5", "socks5h")
 DEFAULT_PORTS = {"http": 80, "https": 443} | dict.fromkeys(SOCKS, 1080)
@@ -75,7 +75,7 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
             urllib3.make_headers(proxy_basic_auth=":".join(login), proxy_basic_auth_encoding="utf-8") if login else {}
         )
         address = f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}"
-        return tls_connections.use_tls_pools(_ProxyPool(address, proxy_headers=headers, **options))
+        return server_connections.use_tls_pools(_ProxyPool(address, proxy_headers=headers, **options))
 
     class Connection(HTTPConnection):
         def _new_conn(self) -> socket.socket:
@@ -84,13 +84,13 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
             except OSError as error:
                 raise urllib3.exceptions.ProxyError("SOCKS5", error) from error
 
-    class TlsConnection(Connection, tls_connections.TlsConnection):
+    class TlsConnection(Connection, server_connections.TlsConnection):
         pass
 
     class Pool(urllib3.HTTPConnectionPool):
         ConnectionCls = Connection
 
-    class TlsPool(tls_connections.TlsPool):
+    class TlsPool(server_connections.TlsPool):
         ConnectionCls = TlsConnection
 
     pool = urllib3.PoolManager(**options)

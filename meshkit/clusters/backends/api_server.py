@@ -19,7 +19,7 @@ from typing import Any
 import urllib3
 from kubernetes import client
 
-from meshkit.clusters.backends import api_proxies, tls_connections
+from meshkit.clusters.backends import api_proxies, server_connections
 from meshkit.clusters.backends.static_credentials import Credential, Login, create_entry_error
 
 JSON = "application/json"
@@ -137,7 +137,7 @@ class ServerSession:
     def take_idle_socket(self, url: str) -> ssl.SSLSocket | None:
         """Return an idle connection to the server for a WebSocket, which saves two round trips."""
         pool = self.pool.connection_from_url(url)
-        return pool.take_idle_socket() if isinstance(pool, tls_connections.TlsPool) else None
+        return pool.take_idle_socket() if isinstance(pool, server_connections.TlsPool) else None
 
 
 class ApiServer:
@@ -184,11 +184,11 @@ class ApiServer:
         )
 
     def _create_tls_context(self, credential: Credential) -> ssl.SSLContext:
-        context = tls_connections.create_context(self.endpoint.ca, insecure=self.endpoint.insecure)
+        context = server_connections.create_context(self.endpoint.ca, insecure=self.endpoint.insecure)
         if self.endpoint.ca and not context.cert_store_stats()["x509"]:
             raise create_entry_error(self._context, "the certificate authority has no certificate in PEM format")
         if credential.certificate and (
-            problem := tls_connections.add_identity(context, credential.certificate, credential.key)
+            problem := server_connections.add_identity(context, credential.certificate, credential.key)
         ):
             raise create_entry_error(self._context, problem)
         return context
@@ -202,10 +202,10 @@ def create_pool(endpoint: Endpoint, context: ssl.SSLContext | None) -> urllib3.P
     if endpoint.insecure:  # urllib3 would warn about each request
         warnings.filterwarnings("ignore", category=urllib3.exceptions.InsecureRequestWarning)
     if endpoint.proxy.startswith("https:"):
-        options["proxy_ssl_context"] = tls_connections.create_context(endpoint.ca, insecure=endpoint.insecure)
+        options["proxy_ssl_context"] = server_connections.create_context(endpoint.ca, insecure=endpoint.insecure)
     if endpoint.proxy:
         return api_proxies.create_pool(endpoint.proxy, options)
-    return tls_connections.use_tls_pools(urllib3.PoolManager(**options))
+    return server_connections.use_tls_pools(urllib3.PoolManager(**options))
 
 
 def _get_connection_options(endpoint: Endpoint) -> dict[str, Any]:

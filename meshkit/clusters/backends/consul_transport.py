@@ -31,9 +31,9 @@ from meshkit.base.errors import (
 )
 from meshkit.base.files import spool
 from meshkit.base.process.repeats import repeat
-from meshkit.clusters.backends import tls_connections
+from meshkit.clusters.backends import server_connections
 from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
-from meshkit.clusters.backends.tls_connections import HandshakeLostError, TlsPool, verify_like_go
+from meshkit.clusters.backends.server_connections import HandshakeLostError, TlsPool, verify_like_go
 
 UNKNOWN_TOKEN = ("ACL not found", "primary-dc-down")
 """Parts of Consul's error messages for a token that has not been created or replicated yet."""
@@ -121,9 +121,9 @@ def _create_transport_error(datacenter: str, error: Exception) -> UnreachableErr
         text = f"can't verify the Consul server's certificate: {cause.verify_message}"
         return UnreachableError(text, scope=datacenter)
     text = "the Consul server did not respond"
-    if not tls_connections.is_lost(error):
-        return UnreachableError(text, detail=tls_connections.describe_failure(error), scope=datacenter)
-    lost = LostConnectionError(text, detail=tls_connections.describe_failure(error), scope=datacenter)
+    if not server_connections.is_lost(error):
+        return UnreachableError(text, detail=server_connections.describe_failure(error), scope=datacenter)
+    lost = LostConnectionError(text, detail=server_connections.describe_failure(error), scope=datacenter)
     lost.was_sent = not isinstance(error, HandshakeLostError)
     return lost
 

@@ -22,8 +22,8 @@ from meshkit.base.errors import (
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.platforms.platform_catalog import find_refusal_hint
 from meshkit.base.redaction import shorten
-from meshkit.clusters.backends import tls_connections
-from meshkit.clusters.backends.tls_connections import HandshakeLostError
+from meshkit.clusters.backends import server_connections
+from meshkit.clusters.backends.server_connections import HandshakeLostError
 
 CONNECT_S = 5.0
 READ_S = 15.0
@@ -111,11 +111,11 @@ def _create_server_error(context: str, status: int, text: str) -> MeshkitError:
 
 def create_transport_error(context: str, host: str, error: exceptions.HTTPError) -> UnreachableError:
     """Return the error for a request without a response."""
-    if tls_connections.is_lost(error):
+    if server_connections.is_lost(error):
         return _create_lost_error(context, host, error)
     cause = getattr(error, "reason", None) or error
     text = str(cause)
-    reason = tls_connections.describe_failure(error)
+    reason = server_connections.describe_failure(error)
     detail = ""
     if isinstance(cause, exceptions.SSLError) or "[SSL" in text:
         return _create_tls_error(context, host, cause)
@@ -147,7 +147,7 @@ def _create_lost_error(context: str, host: str, error: exceptions.HTTPError) -> 
     lost = LostConnectionError(
         f"{host} closed the connection" if was_sent else f"{host} closed the connection during the TLS handshake",
         hint=f"check your VPN and proxy, then check access: {kubectl(context)} get namespaces",
-        detail=tls_connections.describe_failure(error),
+        detail=server_connections.describe_failure(error),
         scope=context,
     )
     lost.was_sent = was_sent
@@ -168,8 +168,8 @@ def create_channel_error(
         return create_status_error(context, status, body, request, client_certificate)
     if isinstance(error, ssl.SSLCertVerificationError):
         return _create_tls_error(context, host, error)
-    text = f"can't connect to pod {pod} ({tls_connections.describe_failure(error) or 'invalid response'})"
-    kind = LostConnectionError if tls_connections.is_lost(error) else UnreachableError
+    text = f"can't connect to pod {pod} ({server_connections.describe_failure(error) or 'invalid response'})"
+    kind = LostConnectionError if server_connections.is_lost(error) else UnreachableError
     return kind(text, hint=create_pod_hint(context), scope=context)
 
 
@@ -198,14 +198,14 @@ def _create_tls_error(context: str, host: str, error: Exception) -> UnreachableE
     elif "CERTIFICATE_VERIFY_FAILED" in text:
         message = "the API server's certificate is not signed by the CA in the kubeconfig"
         hint = "download the kubeconfig again, because the cluster may have been re-created"
-        detail = tls_connections.describe_failure(error)
+        detail = server_connections.describe_failure(error)
     elif "ALERT" in text.upper() and any(words in text.upper() for words in ("CERTIFICATE", "UNKNOWN_CA")):
         message = "the API server rejected the client certificate in the kubeconfig"
         hint = create_login_hint(context)
     else:
         message = f"the TLS handshake with {host} failed"
         hint = CHECK_SERVER
-        detail = tls_connections.describe_failure(error)
+        detail = server_connections.describe_failure(error)
     return UnreachableError(message, hint=hint, detail=detail, scope=context)
 
 

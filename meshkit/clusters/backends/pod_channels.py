@@ -44,7 +44,7 @@ from meshkit.base.errors import (
 from meshkit.base.model.observer_protocol import CLOSED_BY_POD
 from meshkit.base.process.repeats import repeat
 from meshkit.base.redaction import shorten
-from meshkit.clusters.backends import api_proxies, kube_errors, tls_connections
+from meshkit.clusters.backends import api_proxies, kube_errors, server_connections
 from meshkit.clusters.backends.api_server import ApiServer, Endpoint, ServerSession
 from meshkit.clusters.backends.client_protocols import Reply
 
@@ -271,9 +271,9 @@ class Exec:
             raise MeshkitError(f"pod {self._pod}: {reason}", detail=detail, scope=self._context)
 
     def _create_lost_error(self, error: Exception | None) -> UnreachableError:
-        reason = tls_connections.describe_failure(error) if error else ""
+        reason = server_connections.describe_failure(error) if error else ""
         why = f" ({reason})" if reason else ""
-        kind = LostConnectionError if error and tls_connections.is_lost(error) else UnreachableError
+        kind = LostConnectionError if error and server_connections.is_lost(error) else UnreachableError
         return kind(
             f"lost the connection to pod {self._pod}{why}",
             hint=kube_errors.create_pod_hint(self._context),
@@ -437,9 +437,9 @@ class _Tunnel:
         try:
             opcode, frame = self._connection.recv_data_frame(control_frame=True)
         except FAILURES as error:
-            reason = tls_connections.describe_failure(error) or "invalid response"
+            reason = server_connections.describe_failure(error) or "invalid response"
             self.failure = f"lost the connection to the API server ({reason})"
-            self.is_lost = tls_connections.is_lost(error)
+            self.is_lost = server_connections.is_lost(error)
             return None
         if opcode == websocket.ABNF.OPCODE_CLOSE:
             return None
@@ -520,7 +520,7 @@ def get_from(scope: str, where: str, connection: socket.socket, paths: Sequence[
 
 def _create_response_error(scope: str, where: str, error: Exception) -> UnreachableError:
     return UnreachableError(
-        f"no valid response from {where}", detail=tls_connections.describe_failure(error), scope=scope
+        f"no valid response from {where}", detail=server_connections.describe_failure(error), scope=scope
     )
 
 
