@@ -135,7 +135,7 @@ def _is_safe(moves: Sequence[DatacenterUpgrade]) -> bool:
 
 
 def plan_leak_rotations(context: Context, names: Collection[str]) -> tuple[Change, ...]:
-    """Return what ``replace_leaked_secrets`` will do. Leave out the details if Consul doesn't answer before its upgrade."""
+    """Return what ``replace_leaked_secrets`` will do, without details if Consul doesn't answer before its upgrade."""
     if not names:
         return ()
     ordered = [name for name in ROTATION_ORDER if name in names]

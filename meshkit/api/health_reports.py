@@ -39,6 +39,10 @@ from meshkit.services.expose.pod.proxy_names import PROXY
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice
 
+CALLS_PER_CLUSTER = 2
+FIRST_VERSION = "0.1.0"
+"""The version of proxies without an annotation."""
+
 
 def read_status(context: Context) -> FederationState:
     """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
@@ -93,11 +97,6 @@ def check_deep(context: Context) -> CheckReport:
         # The names of the parts include the codes of skipped checks, which would read like findings.
         denials.require_none(("all that the checks need", reason) for _, reason in found.unavailable)
     return CheckReport(found.healthy, found.issues, deep=found)
-
-
-CALLS_PER_CLUSTER = 2
-FIRST_VERSION = "0.1.0"
-"""The version of proxies without an annotation."""
 
 
 def read_program_versions(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple[ProgramState, ...]]:

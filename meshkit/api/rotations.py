@@ -84,7 +84,9 @@ def plan_due(context: Context, names: Sequence[str] = state_directory.ROTATION_O
     obstacles = rotation_plans.find_obstacles(context, names)
     effects = {
         state_directory.CA_ROTATION: _describe_new_key(context),
-        state_directory.TOKEN_ROTATION: "servers, mesh gateways and probes restart one by one, which ends open connections",
+        state_directory.TOKEN_ROTATION: (
+            "servers, mesh gateways and probes restart one by one, which ends open connections"
+        ),
         state_directory.MESH_CA_ROTATION: mesh_ca.SIDECAR_WINDOW,
     }
     for name, reason in obstacles.items():

@@ -34,6 +34,19 @@ from meshkit.services.expose.requests.request_listing import RequestReport, crea
 from meshkit.services.expose.traffic_meter import Meter, TrafficReport, complete_flows, read_sample
 from meshkit.services.observer import team_visibility
 
+MIN_WINDOW_S = 1.0
+MAX_WINDOW_S = 3600.0
+SAMPLE_STEP_S = 2.0
+"""Seconds between two samples. A terminating proxy runs longer than this, so that its last requests are counted."""
+
+MIN_SINCE_S = 1.0
+MAX_SINCE_S = 3600.0
+FOLLOW_STEP_S = 2.0
+SETTLE_S = 3.0
+"""The age at which both proxies have recorded a request. A younger one would appear twice, or without its pod."""
+CATCH_UP_S = 120.0
+"""The least period that each repeated read covers, so that a proxy can be unreadable for a while without a gap."""
+
 
 class Selection(NamedTuple):
     """A context that has the chosen Services, their split exposures, and why exports may be missing from them."""
@@ -66,12 +79,6 @@ def _search(federation: Federation, service: str) -> Sequence[Exposure]:
         return members
     found = desired_exposures.search(federation, service)
     return [found] if found else []
-
-
-MIN_WINDOW_S = 1.0
-MAX_WINDOW_S = 3600.0
-SAMPLE_STEP_S = 2.0
-"""Seconds between two samples. A terminating proxy runs longer than this, so that its last requests are counted."""
 
 
 def measure(caller: Caller, context: Context, service: str, window_s: float, prices: Prices) -> TrafficReport:
@@ -114,15 +121,6 @@ def _sample(context: Context, meters: dict[Place, Meter]) -> dict[Place, str]:
         meters[place].add(sample)
     partly = {place: reason for place, sample in samples.items() for reason in sample.problems.values()}
     return partly | {place: error.text for place, error in errors.items()}
-
-
-MIN_SINCE_S = 1.0
-MAX_SINCE_S = 3600.0
-FOLLOW_STEP_S = 2.0
-SETTLE_S = 3.0
-"""The age at which both proxies have recorded a request. A younger one would appear twice, or without its pod."""
-CATCH_UP_S = 120.0
-"""The least period that each repeated read covers, so that a proxy can be unreadable for a while without a gap."""
 
 
 def parse_since(since: str | float) -> float:

@@ -33,6 +33,9 @@ FOLLOW = "With --requests, keep printing new ones until Ctrl-C. JSON has one lin
 SINCE = "Period that --requests covers (default: 5m)."
 TAIL = "Number of past requests that --requests lists (default: 5, or all in JSON)."
 
+DEFAULT_TAIL = 5
+"""So many requests fit below the first line on a terminal with 24 lines."""
+
 
 @app.command()
 def traffic(
@@ -121,10 +124,6 @@ def _print_traffic(found: TrafficReport, service: str, prices: Sequence[str], ou
         console.say("no Service is exposed; to expose one, read: meshkit expose --help")
     for place, reason in found.missing.items():
         console.say(f"{place}: the traffic from this namespace is not fully counted: {reason}")
-
-
-DEFAULT_TAIL = 5
-"""So many requests fit below the first line on a terminal with 24 lines."""
 
 
 class RequestPrinter:

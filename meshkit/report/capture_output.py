@@ -46,6 +46,21 @@ LEGEND = (
 HIDDEN = frozenset({"open", "reordered", "mss", "bytes"})
 """Columns that the live view omits, so that it fits narrow terminals."""
 
+ICMP_LABELS = {
+    "too_big": "packet too big",
+    "prohibited": "prohibited",
+    "unreachable": "unreachable",
+    "refused": "port unreachable",
+    "ttl_exceeded": "time exceeded",
+}
+EXACT_ICMP_LABELS = {
+    ("too_big", 3, 4): "fragmentation needed",
+    ("refused", 3, 2): "protocol unreachable",
+}
+"""The errors that have another name in IPv4, by reason, type and code (RFC 792)."""
+
+MAX_ICMP_ERRORS = 3
+
 
 def as_tables(result: Result, *, connections: bool, brief: bool = False) -> Iterator[Table]:
     """Yield the table of destinations, busiest first, and the table of connections if requested.
@@ -291,22 +306,6 @@ def _round_trips(sketch: Sketch) -> dict[str, float | None]:
 
 def _seconds(nanoseconds: int | None) -> float | None:
     return None if nanoseconds is None else nanoseconds / NANOSECONDS
-
-
-ICMP_LABELS = {
-    "too_big": "packet too big",
-    "prohibited": "prohibited",
-    "unreachable": "unreachable",
-    "refused": "port unreachable",
-    "ttl_exceeded": "time exceeded",
-}
-EXACT_ICMP_LABELS = {
-    ("too_big", 3, 4): "fragmentation needed",
-    ("refused", 3, 2): "protocol unreachable",
-}
-"""The errors that have another name in IPv4, by reason, type and code (RFC 792)."""
-
-MAX_ICMP_ERRORS = 3
 
 
 def describe_icmp_errors(

@@ -36,6 +36,8 @@ LIMITS = {
 }
 """The headlines of healthy paths on which the application didn't respond."""
 
+DENIED_RESOURCE = re.compile(r'cannot \w+ resource "([^"]+)"')
+
 
 def describe_verdict(diagnosis: Diagnosis) -> str:
     """Return the verdict in words, with the limit of the test."""
@@ -149,9 +151,6 @@ def _verdict(diagnosis: Diagnosis) -> str:
     if diagnosis.verdict == "degraded":
         return f"{verdict} at {hop}{took}"
     return f"{verdict}{f'; the request stopped at {hop}' if hop else ''}{took}"
-
-
-DENIED_RESOURCE = re.compile(r'cannot \w+ resource "([^"]+)"')
 
 
 def issues_as_text(report: DoctorReport) -> str:

@@ -31,6 +31,9 @@ MAX_KEPT = 50
 Key = tuple[str, ...]
 """A job's kind and arguments, such as a service's name. A new job replaces the last job with the same key."""
 
+PROBE_COUNT = 10
+PROBE_INTERVAL_S = 0.2
+
 
 @dataclass(frozen=True)
 class Job:
@@ -85,10 +88,6 @@ class Jobs:
         self._world.touch()
 
 
-COUNT = 10
-INTERVAL_S = 0.2
-
-
 class Actions:
     """Actions that users can start on the page."""
 
@@ -103,9 +102,11 @@ class Actions:
     def measure(self, source: str, destination: str) -> ProbeReport:
         """Probe the path between two datacenters on the layers that need no intention."""
         layers = (NETWORK, GATEWAY, RPC)
-        spec = ProbeSpec("once", sources=(source,), destinations=(destination,), layers=layers, every_s=INTERVAL_S)
+        spec = ProbeSpec(
+            "once", sources=(source,), destinations=(destination,), layers=layers, every_s=PROBE_INTERVAL_S
+        )
         plan = mesh_runs.resolve_probes(self._context, (spec,))
-        return mesh_runs.prepare_run(self._context, plan).run(agent_runs.RunLength(count=COUNT))
+        return mesh_runs.prepare_run(self._context, plan).run(agent_runs.RunLength(count=PROBE_COUNT))
 
     def write_intention(self, wanted: Intention) -> None:
         """Write an intention and wait until all datacenters have it."""

@@ -45,6 +45,11 @@ STEPS = 5
 PAUSE_S = 60.0
 """Seconds without a read after which rates start again, so that they don't average over the pause."""
 
+ALL_RESULTS_S = 60.0
+
+READ_PER_S = 20.0
+"""Nodes whose results the page reads per second, on average."""
+
 
 @dataclass(frozen=True)
 class ClusterTraffic:
@@ -136,9 +141,6 @@ def add_new_exposures(context: Context) -> Context:
     return replace(context, federation=federation)
 
 
-ALL_RESULTS_S = 60.0
-
-
 class OutageReader:
     """Reads an agent's records. Times without records need all results, so it reads those less often."""
 
@@ -167,10 +169,6 @@ class OutageReader:
             self._all = scheduled_results.read_outages(self._session, self._cluster, now - self._period_s)
             self._all_read_at = now
         return self._all
-
-
-READ_PER_S = 20.0
-"""Nodes whose results the page reads per second, on average."""
 
 
 class NodeReader:

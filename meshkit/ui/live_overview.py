@@ -48,6 +48,16 @@ FACTOR = 2.0
 HOLD_S = 60.0
 """Seconds for which a row keeps a rank that its flow no longer reaches."""
 
+MAX_DATACENTERS = 30
+"""The maximum number of datacenters for which the matrix shows single datacenters instead of regions."""
+
+WORST_FIRST: tuple[State, ...] = ("down", "unknown", "lossy", "slow", "ok")
+
+KINDS = ("broken", "degraded", "busy", "idle", "unmeasured")
+"""The states of a link, the most important first."""
+
+UNKNOWN_RELEASE = "unknown"
+
 
 @dataclass(frozen=True)
 class SteadyRanks:
@@ -72,12 +82,6 @@ def _is_far_above(one: Rank, other: Rank) -> bool:
     if one.group != other.group:
         return one.group < other.group
     return one.traffic > FACTOR * other.traffic
-
-
-MAX_DATACENTERS = 30
-"""The maximum number of datacenters for which the matrix shows single datacenters instead of regions."""
-
-WORST_FIRST: tuple[State, ...] = ("down", "unknown", "lossy", "slow", "ok")
 
 
 @dataclass(frozen=True)
@@ -319,10 +323,6 @@ def _describe_outage(problem: ListedProblem, clusters: Mapping[str, Cluster], no
     return replace(problem, text=text, fix=part.hint or problem.fix, since=part.failed_since)
 
 
-KINDS = ("broken", "degraded", "busy", "idle", "unmeasured")
-"""The states of a link, the most important first."""
-
-
 @dataclass(frozen=True)
 class Link:
     """The current measurements in one direction, between two clusters or two groups of clusters."""
@@ -415,9 +415,6 @@ def create_links(
         if flow.source in groups and flow.destination in groups:
             found[groups[flow.source], groups[flow.destination]][1].append(flow)
     return {pair: Link(*parts) for pair, parts in found.items()}
-
-
-UNKNOWN_RELEASE = "unknown"
 
 
 @dataclass(frozen=True)

@@ -41,6 +41,26 @@ HEADERS = {
     "X-Content-Type-Options": "nosniff",
 }
 
+MAX_WAIT_S = 25.0
+
+ASSETS = {
+    "/assets/style.css": ("meshkit.report.html", "style.css", "text/css; charset=utf-8"),
+    "/assets/page.js": ("meshkit.report.html", "script.js", "text/javascript; charset=utf-8"),
+    "/assets/live.css": ("meshkit.ui", "live.css", "text/css; charset=utf-8"),
+    "/assets/map.css": ("meshkit.ui", "map.css", "text/css; charset=utf-8"),
+    "/assets/live.js": ("meshkit.ui", "live.js", "text/javascript; charset=utf-8"),
+    "/assets/patch.js": ("meshkit.ui", "patch.js", "text/javascript; charset=utf-8"),
+    "/assets/icon.svg": ("meshkit.ui", "icon.svg", "image/svg+xml"),
+}
+
+SHORTCUTS = {
+    "arrow keys": "move through the matrix",
+    "Enter": "open the focused cell",
+    "t": "trace the path, on the page of a path",
+    "Esc": "go back",
+    "?": "show this list",
+}
+
 
 class RefusedError(Exception):
     """A request that is not allowed, with its HTTP status."""
@@ -119,19 +139,6 @@ def _discard(values: set[str], value: str) -> bool:
 
 def _is_equal(one: str, other: str) -> bool:
     return secrets.compare_digest(one.encode(), other.encode())
-
-
-MAX_WAIT_S = 25.0
-
-ASSETS = {
-    "/assets/style.css": ("meshkit.report.html", "style.css", "text/css; charset=utf-8"),
-    "/assets/page.js": ("meshkit.report.html", "script.js", "text/javascript; charset=utf-8"),
-    "/assets/live.css": ("meshkit.ui", "live.css", "text/css; charset=utf-8"),
-    "/assets/map.css": ("meshkit.ui", "map.css", "text/css; charset=utf-8"),
-    "/assets/live.js": ("meshkit.ui", "live.js", "text/javascript; charset=utf-8"),
-    "/assets/patch.js": ("meshkit.ui", "patch.js", "text/javascript; charset=utf-8"),
-    "/assets/icon.svg": ("meshkit.ui", "icon.svg", "image/svg+xml"),
-}
 
 
 class PageServer(Server):
@@ -227,15 +234,6 @@ def _create_error(status: HTTPStatus, text: str, hint: str = "") -> Answer:
 
 def _get_tag(answer: Answer) -> str:
     return f'"{sha256(answer.body.encode()).hexdigest()[:20]}"'
-
-
-SHORTCUTS = {
-    "arrow keys": "move through the matrix",
-    "Enter": "open the focused cell",
-    "t": "trace the path, on the page of a path",
-    "Esc": "go back",
-    "?": "show this list",
-}
 
 
 def _render_frame(sections: Sequence[str]) -> str:

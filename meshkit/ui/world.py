@@ -31,6 +31,10 @@ from meshkit.ui.cluster_readers import ClusterTraffic
 DAY_S = 86_400.0
 CHART_POINTS = 24
 
+T = TypeVar("T")
+FRESH_INTERVALS = 3
+"""Values that are older than this many intervals are outdated."""
+
 
 @dataclass(frozen=True)
 class History:
@@ -45,11 +49,6 @@ class History:
         merged = next(iter(merge_summaries(windows).values()))
         end = windows[-1].begin + windows[-1].width_s
         return cls(merged.median_s, draw_spark(windows, (end - DAY_S, end), CHART_POINTS, outages))
-
-
-T = TypeVar("T")
-FRESH_INTERVALS = 3
-"""Values that are older than this many intervals are outdated."""
 
 
 @dataclass(frozen=True)

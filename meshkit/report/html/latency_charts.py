@@ -117,7 +117,8 @@ def _bars(sketch: Sketch, low: int, high: int) -> str:
         counts[(bucket - 1 - low) // merged] += number
     most = max(counts.values())
     return "".join(  # bars have a minimum height, so that rare values are visible
-        f"M{bar * merged} {HISTOGRAM_HEIGHT}v-{max(2, round(94 * number / most))}h{merged * 0.9:.1f}V{HISTOGRAM_HEIGHT}z"
+        f"M{bar * merged} {HISTOGRAM_HEIGHT}v-{max(2, round(94 * number / most))}"
+        f"h{merged * 0.9:.1f}V{HISTOGRAM_HEIGHT}z"
         for bar, number in sorted(counts.items())
     )
 

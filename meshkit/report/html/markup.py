@@ -20,14 +20,19 @@ NOT_HTML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\
 """Characters that HTML forbids, see https://html.spec.whatwg.org/multipage/parsing.html#preprocessing."""
 VOID = frozenset({"meta", "input", "br", "link", "img"})
 
+Content = str | Iterable[str | None] | None
+
+SHOWN = 24
+"""Number of rows that are always visible. Further rows are collapsed."""
+
+SIGNS = {"✔": ("good", "ok"), "!": ("warn", "warning"), "✘": ("bad", "problem"), "?": ("soft", "unknown")}
+"""CSS class of each sign, and its name for screen readers. All other signs are shown as notes."""
+
 
 class Markup(str):
     """A string of HTML, which ``text()`` does not escape again."""
 
     __slots__ = ()
-
-
-Content = str | Iterable[str | None] | None
 
 
 def escape_text(value: str) -> Markup:
@@ -62,13 +67,6 @@ def tag(name: str, /, *content: Content, **attributes: str | float | bool | None
 def _value(value: str | float) -> str:
     """Return an attribute's value: escaped text, or a number with at most one decimal."""
     return escape_text(value) if isinstance(value, str) else f"{value:.1f}".removesuffix(".0")
-
-
-SHOWN = 24
-"""Number of rows that are always visible. Further rows are collapsed."""
-
-SIGNS = {"✔": ("good", "ok"), "!": ("warn", "warning"), "✘": ("bad", "problem"), "?": ("soft", "unknown")}
-"""CSS class of each sign, and its name for screen readers. All other signs are shown as notes."""
 
 
 def section(title: str, *content: Content) -> Markup | None:

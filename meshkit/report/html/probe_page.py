@@ -62,6 +62,14 @@ from meshkit.report.probes.probe_text_tables import (
     get_clock,
 )
 
+DENSE = 14
+"""Minimum number of columns for the dense layout, where cells contain only a value."""
+
+Pair = tuple[str, str]
+
+MAX_OPEN = 6
+"""Maximum number of pairs for which all sections are expanded at first. With more pairs, all sections are collapsed."""
+
 
 def as_html(report: ProbeReport) -> str:
     """Return a probe report as an HTML page."""
@@ -141,12 +149,6 @@ def _method(report: ProbeReport) -> Markup:
     elif report.links:
         terms |= {f"Layer {name}": f"{text}." for name, text in LAYERS.items()}
     return tag("dl", [tag("div", tag("dt", term), tag("dd", text)) for term, text in terms.items()], class_="method")
-
-
-DENSE = 14
-"""Minimum number of columns for the dense layout, where cells contain only a value."""
-
-Pair = tuple[str, str]
 
 
 def create_matrix(report: ProbeReport, anchors: Mapping[Pair, str]) -> Markup:
@@ -246,10 +248,6 @@ def create_legend(
         tag("span", tag("i", class_="lossy"), lossy, class_="key"),
     )
     return tag("div", tag("ol", steps), tag("span", "ms and more"), *keys, class_="legend")
-
-
-MAX_OPEN = 6
-"""Maximum number of pairs for which all sections are expanded at first. With more pairs, all sections are collapsed."""
 
 
 def list_pairs(report: ProbeReport, anchors: Mapping[Pair, str]) -> Markup:

@@ -1,7 +1,8 @@
 """Create the views of all clusters and of a single cluster.
 
 The table of all clusters begins with those that need attention. The view of one cluster has its paths, nodes, servers
-and certificates. It also lists the scheduled probes that the user has named, such as those of URLs, with their last day.
+and certificates. It also lists the scheduled probes that the user has named, such as those of URLs, with their
+last day.
 """
 
 from __future__ import annotations
@@ -32,6 +33,9 @@ from meshkit.ui.world import Cluster
 SECTION = "/clusters"
 COLUMNS = ("cluster", "platform", "Kubernetes", "Consul", "servers", "gateways", "certificate", "drift", "read")
 PLAIN_COLUMNS = ("cluster", "platform", "Kubernetes", "read")
+
+TARGET_COLUMNS = ("probe", "from", "target", "state", "median", "last day")
+WORST_TARGETS_FIRST = "✘?!✔"
 
 
 def clusters_view(seen: Overview) -> Markup:
@@ -206,10 +210,6 @@ def _drift(cluster: Cluster) -> Content:
         return check
     differences = count(len(cluster.drift.value), "difference")
     return [tag("a", differences, href=f"/cluster/{cluster.name}") if cluster.drift.value else "none", " ", check]
-
-
-TARGET_COLUMNS = ("probe", "from", "target", "state", "median", "last day")
-WORST_TARGETS_FIRST = "✘?!✔"
 
 
 class _Result(NamedTuple):

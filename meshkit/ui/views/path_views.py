@@ -34,6 +34,17 @@ DENSE = 13
 Groups = Mapping[str, Sequence[str]]
 """The datacenters in each row or column, by the name of the row or column."""
 
+PERIODS = {"1h": 3600.0, "6h": 21_600.0, "24h": 86_400.0, "7d": 604_800.0, "30d": 2_592_000.0}
+"""The periods of a path's history that users can choose, in seconds."""
+
+STATES = {
+    "ok": "works",
+    "slow": "slower than usual",
+    "lossy": "some probes fail",
+    "down": "probes fail",
+    "unknown": "no recent results",
+}
+
 
 def group_view(seen: Overview, row: str, column: str) -> Markup:
     """Return the view of the latency between two groups. ``row`` and ``column`` can also name single clusters."""
@@ -142,18 +153,6 @@ def _group_cell(seen: Overview, paths: Sequence[Path], names: tuple[str, str], s
 
 def _linked_cell(kind: str, content: Content, link: str, label: str) -> Markup:
     return tag("td", tag("a", content, href=link, title=label, aria_label=label), class_=kind)
-
-
-PERIODS = {"1h": 3600.0, "6h": 21_600.0, "24h": 86_400.0, "7d": 604_800.0, "30d": 2_592_000.0}
-"""The periods of a path's history that users can choose, in seconds."""
-
-STATES = {
-    "ok": "works",
-    "slow": "slower than usual",
-    "lossy": "some probes fail",
-    "down": "probes fail",
-    "unknown": "no recent results",
-}
 
 
 def path_view(

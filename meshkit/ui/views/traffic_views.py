@@ -23,6 +23,10 @@ from meshkit.ui.views.view_parts import fix, heading, view
 MAX_FLOWS = 200
 NUMBERS = range(traffic_output.COLUMNS.index("rate"), len(traffic_output.COLUMNS))
 
+PERIODS = {"1m": 60.0, "5m": 300.0, "15m": 900.0, "1h": 3600.0}
+REQUEST_COLUMNS = ("time (UTC)", "outcome", "status", "duration", "request", "caller", "serving pod", "reason")
+MAX_ROWS = 100
+
 
 def list_flows(seen: Overview, flows: Sequence[Flow]) -> Markup | None:
     """Return a section with the table of ``meshkit traffic``, whose idle rows are folded."""
@@ -56,11 +60,6 @@ def _create_row(flow: Flow) -> list[str]:
         "a", cells["service"], href=get_requests_link(flow.service), title="Show failed and slow requests"
     )
     return list(cells.values())
-
-
-PERIODS = {"1m": 60.0, "5m": 300.0, "15m": 900.0, "1h": 3600.0}
-REQUEST_COLUMNS = ("time (UTC)", "outcome", "status", "duration", "request", "caller", "serving pod", "reason")
-MAX_ROWS = 100
 
 
 def get_requests_link(service: str) -> str:
