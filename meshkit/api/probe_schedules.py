@@ -20,8 +20,8 @@ from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import (
     agent_reader,
+    nearby_namespaces,
     probe_credentials,
-    recorded_changes,
     run_warnings,
     schedule_release,
     webhooks,
@@ -78,7 +78,7 @@ def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> N
     wanted = spec.entries
     caller.say(formatting.table(schedule_formats.COLUMNS, schedule_formats.get_rows(wanted)))
     caller.say(schedule_formats.describe_load(wanted, names))
-    caller.say(recorded_changes.describe_namespaces(spec.nearby))
+    caller.say(nearby_namespaces.describe_namespaces(spec.nearby))
     caller.say(schedule_formats.describe_webhook(spec.webhook))
     for text in schedule_formats.describe_secrets(wanted):
         caller.say(text)

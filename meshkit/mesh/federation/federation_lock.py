@@ -24,7 +24,7 @@ from meshkit.clusters.wrappers.composition import guard_consul
 from meshkit.mesh.federation import markers, mesh_manifests, shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state_directory import create_conflict_error
-from meshkit.probes.control import recorded_changes
+from meshkit.probes.control import command_records
 
 
 def require_no_promotion(federation: Federation) -> None:
@@ -136,7 +136,7 @@ class FederationLease(Lease):
             now = self._session.clock.monotonic()
             if self._command and now - self._recorded_at >= RECORD_S:
                 self._recorded_at = now
-                recorded_changes.record_command(self._session, self._command)
+                command_records.record_command(self._session, self._command)
 
     def _record_holder(self) -> None:
         super()._record_holder()

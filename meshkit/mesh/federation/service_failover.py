@@ -24,7 +24,7 @@ from meshkit.mesh.federation.entry_store import ConfigEntryStore
 from meshkit.mesh.federation.mesh_components import find_oldest_version
 from meshkit.mesh.federation.probe_targets import latency
 from meshkit.mesh.federation.probe_targets.mesh_discovery import create_calls, create_catalog_calls
-from meshkit.probes.control import recorded_changes
+from meshkit.probes.control import command_records
 
 TASK = "failover"
 READ_S = 10.0
@@ -111,7 +111,7 @@ def write(context: Context, wanted: ServiceFailover, *, dry_run: bool = False) -
         changed = entry_store.rewrite(entries, add_service, [GLOBAL], kind=PROXY_DEFAULTS)
         changed = entry_store.rewrite(entries, set_targets, [service], kind=RESOLVER) or changed
     if changed:
-        recorded_changes.record_command(context, f"failover set {service}")
+        command_records.record_command(context, f"failover set {service}")
     _wait_for_replication(context, service, wanted)
     return changed
 
@@ -139,7 +139,7 @@ def remove(context: Context, service: str, *, dry_run: bool = False) -> bool:
     with federation_lock.change_without_lock(context):
         entry_store.rewrite(entries, remove_targets, [service], kind=RESOLVER)
         entry_store.rewrite(entries, remove_service, [GLOBAL], kind=PROXY_DEFAULTS)
-    recorded_changes.record_command(context, f"failover delete {service}")
+    command_records.record_command(context, f"failover delete {service}")
     _wait_for_replication(context, service, None)
     return True
 

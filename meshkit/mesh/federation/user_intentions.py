@@ -15,7 +15,7 @@ from meshkit.mesh.federation import entry_store, federation_lock
 from meshkit.mesh.federation.charts import chart_choice
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import recorded_changes
+from meshkit.probes.control import command_records
 
 TASK = "intentions"
 
@@ -58,7 +58,7 @@ def write(context: Context, wanted: Intention, *, dry_run: bool = False) -> bool
     with federation_lock.change_without_lock(context):
         changed = entry_store.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
-        recorded_changes.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
+        command_records.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
         _note_unknown(context, consul, wanted)
 
     def wait(dc: Datacenter) -> None:
@@ -82,7 +82,7 @@ def remove(context: Context, source: str, destination: str, *, dry_run: bool = F
     with federation_lock.change_without_lock(context):
         existed = entry_store.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
     if existed:
-        recorded_changes.record_command(context, f"intentions delete {source} {destination}")
+        command_records.record_command(context, f"intentions delete {source} {destination}")
     return existed
 
 

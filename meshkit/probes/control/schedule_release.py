@@ -29,11 +29,11 @@ from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.probes import packed_schedule, target_json
-from meshkit.probes.control import agent_config_maps, agent_reader, recorded_changes
+from meshkit.probes.control import agent_config_maps, agent_reader, nearby_namespaces
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.agent_runs import ProbePlan
-from meshkit.probes.control.recorded_changes import record_command
+from meshkit.probes.control.command_records import record_command
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.connection_layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
@@ -122,7 +122,7 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
         return
     namespaces = release.values.get("outages", {}).get("nearby", {})
     revoke_rights(session, cluster, keep=namespaces)
-    recorded_changes.grant_reading(session, cluster, namespaces)
+    nearby_namespaces.grant_reading(session, cluster, namespaces)
     if release.values["jobs"] or "nodes" in release.values:
         agent_config_maps.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
@@ -144,7 +144,7 @@ def revoke_rights(session: AnySession, cluster: Cluster, keep: Iterable[str] = (
     namespaces: set[str] = set()
     with suppress(KeyError, TypeError, ValueError):  # missing, older or damaged
         namespaces = set(json.loads(packed_schedule.read(found, PROBES))["outages"]["nearby"])
-    recorded_changes.revoke_reading(session, cluster, sorted(namespaces.difference(keep)))
+    nearby_namespaces.revoke_reading(session, cluster, sorted(namespaces.difference(keep)))
 
 
 def create_outage_values(
@@ -155,7 +155,7 @@ def create_outage_values(
     if not probes:
         return {}
     settings = OutageSettings(
-        spec.webhook, recorded_changes.choose_namespaces(session, cluster, probes, spec.nearby), selection
+        spec.webhook, nearby_namespaces.choose_namespaces(session, cluster, probes, spec.nearby), selection
     )
     outages = {key: value for key, value in asdict(settings).items() if value}
     if spec.webhook:

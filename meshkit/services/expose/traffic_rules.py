@@ -25,7 +25,7 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.probes.control import recorded_changes
+from meshkit.probes.control import command_records
 from meshkit.services.expose import desired_exposures, proxy_config, proxy_namespaces, proxy_status
 from meshkit.services.expose.planning.exposure_objects import create_document
 from meshkit.services.expose.pod.proxy_names import ALL, DRAINED, EXPORT_SEPARATOR, NO_PODS, READY, RULES
@@ -294,7 +294,7 @@ class Steering:
     def _apply(self, context: Context, rules: Rules, command: str) -> None:
         version = write(context, self._copies, rules, self._places).version
         if rules != self._rules:
-            recorded_changes.record_command(context, command)
+            command_records.record_command(context, command)
 
         def find_drained() -> str:
             statuses, _ = proxy_status.read_places(context, self._places)

@@ -1,8 +1,7 @@
-"""Let the outages of scheduled probes list what changed nearby: Kubernetes events, and commands of meshkit.
+"""Choose the namespaces whose changes an agent records for outages, and let the agent read their events.
 
-An agent reads the events of the chosen namespaces, so it needs a Role in each. The Roles are not part of the
-schedule's Helm release. Otherwise, a deleted namespace, or a user with rights in only the agent's namespace, would
-make each later change of the schedule fail. Commands that change a mesh record themselves.
+The Roles are not part of the schedule's Helm release. Otherwise, a deleted namespace, or a user with rights in only the
+agent's namespace, would make each later change of the schedule fail.
 """
 
 from __future__ import annotations
@@ -13,12 +12,11 @@ from contextlib import suppress
 from meshkit.base.errors import ForbiddenError, NotFoundError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import MANAGED, kubectl
-from meshkit.clusters import command_events
 from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE
+from meshkit.probes.control.agent_names import PROBE_RELEASE
 from meshkit.probes.outages.outage_grouping import get_address, get_namespace
 from meshkit.probes.outages.outage_settings import MAX_NEARBY, Relevance
 from meshkit.probes.probe import Probe
@@ -119,8 +117,3 @@ def _create_objects(
         "subjects": [{"kind": "ServiceAccount", "name": PROBE_RELEASE, "namespace": cluster.namespace}],
     }
     return {**head, "kind": "Role", "rules": rules}, {**head, "kind": "RoleBinding", **binding}
-
-
-def record_command(session: AnySession, command: str, clusters: Iterable[Cluster] | None = None) -> None:
-    """Let the outages of these clusters (default: all) list a command, if probes are scheduled."""
-    command_events.record(session, command, SCHEDULE_RELEASE, clusters)
