@@ -20,6 +20,9 @@ COMMITS = (
 )
 """All released commits, oldest first. Add the commit of each new release."""
 
+NEWEST = COMMITS[-1]
+"""The only release whose pods must work together with new ones."""
+
 REPOSITORY = Path(__file__).parents[1]
 LIBRARIES = REPOSITORY / "meshkit/clusters/programs/libraries.zip"
 MAIN = "from meshkit.cli.app import main; main()"

@@ -32,7 +32,6 @@ from meshkit.lab.lab_processes import wait_until
 from meshkit.services.expose import proxy_config
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import envoy_control
-from meshkit.services.expose.pod.envoy_lines import LOG, LOG_OPTIONS
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
 from meshkit.services.expose.pod.proxy_names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
 
@@ -40,7 +39,6 @@ TRUST_DOMAIN = "test.consul"
 NAMESPACE = "shop"
 CALLER = Place("aks", NAMESPACE)
 PORT_NAMES = ("ADMIN_PORT", "AGENT_PORT", "MESH_PORT", "TUNNEL_PORT", "OVERFLOW_PORT", "LOCAL_PORT", "ALIVE_PORT")
-RELEASED_DRAIN_S = 86400
 
 
 def wait_for(condition, what):
@@ -115,13 +113,12 @@ class Pod:
         ):
             wait_for((self.folder / "listeners.json").exists, "Envoy's first files")
             bootstrap = json.loads((self.folder / "bootstrap.json").read_text())
-            is_released = not (self.folder / LOG).exists()
-            options = envoy_control.OPTIONS[len(LOG_OPTIONS) :] if is_released else envoy_control.OPTIONS
-            if "static_resources" not in bootstrap:  # up to 0.3.0
-                options = (*options[:-1], str(RELEASED_DRAIN_S))
-            program = toolchain.envoy() if is_released else toolchain.proxy_envoy()
             with local_envoy.run(
-                self.folder, bootstrap, *options, is_started=self._responds, program=program
+                self.folder,
+                bootstrap,
+                *envoy_control.OPTIONS,
+                is_started=self._responds,
+                program=toolchain.proxy_envoy(),
             ) as self.envoy:
                 yield self
 
@@ -217,7 +214,6 @@ class Mesh(ExitStack):
         self.proxy_settings = []
         self.rules = {"drained": {}, "weights": {}}
         self.intentions = [("*", "allow")]
-        self.has_old_pods = False
         self.authority = Authority()
         self.pods, self.links = {}, {}
         self._folder = folder
@@ -358,7 +354,7 @@ class Mesh(ExitStack):
         return ports.get(name) or ports.setdefault(name, reserve_port())
 
     def _create_slices(self, place):
-        own = {"name": "mesh" if self.has_old_pods else NEW_PORT_NAME, "port": 1}
+        own = {"name": NEW_PORT_NAME, "port": 1}
         yield create_slice(place.namespace, PROXY, own, f"{PROXY}-0")
         for name, targets in self.targets.items():
             ports = targets.get(place.datacenter, [])

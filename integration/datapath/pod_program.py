@@ -1,6 +1,6 @@
 """Run a proxy's real agent on loopback. Each line of stdin replaces what it would read from Kubernetes and Consul.
 
-The argument has the ports that replace the fixed ones. This program also works with the code of commit 011abee6.
+The argument has the ports that replace the fixed ones. This program also works with the code of 0.4.0.
 """
 
 import json
@@ -8,19 +8,26 @@ import os
 import sys
 import threading
 from importlib import import_module
-from pathlib import Path
+from importlib.util import find_spec
 
-import meshkit
+PACKAGE = "meshkit.services.expose.pod"
 
-# Up to version 0.3.0, the package was at the top level.
-PACKAGE = "meshkit.services.expose.pod" if Path(meshkit.__path__[0], "services").exists() else "meshkit.expose.pod"
-names = import_module(f"{PACKAGE}.names")
+
+def load(name, released_name):
+    """Import a module of the agent by its current name, or else by its name in 0.4.0."""
+    return import_module(f"{PACKAGE}.{name if find_spec(f'{PACKAGE}.{name}') else released_name}")
+
+
+names = load("proxy_names", "names")
 vars(names).update(json.loads(sys.argv[1]))
 
 # These modules copy the ports.
-agent, envoy, envoy_listeners, pages, readers, view = (
-    import_module(f"{PACKAGE}.{name}") for name in ("agent", "envoy", "envoy_listeners", "pages", "readers", "view")
-)
+agent = load("proxy_agent", "agent")
+pages = load("proxy_agent", "pages")
+envoy = load("envoy_control", "envoy")
+readers = load("view_readers", "readers")
+view = load("proxy_view", "view")
+envoy_listeners = import_module(f"{PACKAGE}.envoy_listeners")
 
 
 def watch_nothing(*_, **__):
@@ -39,14 +46,6 @@ class LoopbackServer(pages.PageServer):
         super().server_bind()
 
 
-def update_view(running, fields):
-    if hasattr(running, "state"):
-        running.state.update_view(**fields)
-    else:  # commit 011abee6
-        vars(running.view).update(fields)
-        running._changed.set()
-
-
 def set_siblings(ports):
     """Replace the addresses of the other agents, which have the same port only in Kubernetes."""
     pages.withdrawal.list_agents = lambda _: [("127.0.0.1", port) for port in ports]
@@ -56,11 +55,10 @@ def main():
     envoy_listeners.ANY = "127.0.0.1"
     readers.watch = watch_nothing
     readers.ServiceReader = readers.ObjectChecker = agent.CacheUpdater = agent.EntranceTester = create_idle_task
-    if self_tests := getattr(agent, "self_tests", None):
-        self_tests.NameTester = create_idle_task
-        if "TESTS_APPLICATIONS" not in os.environ:  # most tests' servers expect only the tests' connections
-            self_tests.ApplicationTester = create_idle_task
-            view.View.awaits_test = lambda *_: False
+    agent.self_tests.NameTester = create_idle_task
+    if "TESTS_APPLICATIONS" not in os.environ:  # most tests' servers expect only the tests' connections
+        agent.self_tests.ApplicationTester = create_idle_task
+        view.View.awaits_test = lambda *_: False
     envoy.Files().create()
     server = LoopbackServer(agent.Agent())
     server.agent.start()
@@ -73,7 +71,7 @@ def main():
             set_siblings(fields.pop("siblings"))
         if "collector_cluster" in fields:
             import_module(f"{PACKAGE}.envoy_tracing").CLUSTER_SETTINGS.update(fields.pop("collector_cluster"))
-        update_view(server.agent, fields)
+        server.agent.state.update_view(**fields)
 
 
 main()

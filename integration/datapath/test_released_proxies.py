@@ -1,20 +1,21 @@
-"""Test new proxies together with those of earlier releases, as during an upgrade."""
+"""Test new proxies together with those of the newest release, as during a rolling update."""
 
 import socket
 from dataclasses import replace
 
 import pytest
 from datapath.exported_mesh import ExportedMesh
-from datapath.mesh import Mesh, wait_for
+from datapath.mesh import Mesh
 from datapath.sockets import Server, describe, receive
 from datapath.web_pods import get, run_pods
 
 import released
+from meshkit.services.expose.pod.status_page import REQUIRED_KEYS
 
 
 @pytest.fixture(scope="module")
 def old_code(tmp_path_factory):
-    return released.extract(released.COMMITS[2], tmp_path_factory.mktemp("release")).folder
+    return released.extract(released.NEWEST, tmp_path_factory.mktemp("release")).folder
 
 
 def keeps_half_close(server, port):
@@ -30,35 +31,21 @@ def keeps_half_close(server, port):
 @pytest.mark.parametrize("old", ["aks", "eks"])
 def test_old_and_new_proxies_work_together(tmp_path, old_code, old):
     with Mesh(tmp_path, code={old: old_code}) as mesh, Server() as server:
-        server.open_pair(mesh.expose("db", "tcp", eks=server.port))
+        assert keeps_half_close(server, mesh.expose("db", "tcp", eks=server.port))
         assert mesh.count("db")["requests"] == 1
+        assert mesh.caller.read().keys() >= REQUIRED_KEYS
         client = server.connect(mesh.expose("web", "http", eks=server.port))
         client.sendall(b"GET /a HTTP/1.1\r\nHost: web\r\n\r\n")
         serving = server.accept()
         request = serving.recv(1000)
         assert request.startswith(b"GET /a HTTP/1.1")
-        assert b"x-forwarded-proto: http\r\n" in request
         serving.sendall(b"HTTP/1.1 204 No Content\r\n\r\n")
         assert client.recv(1000).startswith(b"HTTP/1.1 204")
 
 
-def test_caller_leaves_tunnels_after_last_old_pod_and_keeps_open_ones(mesh):
-    with Server() as server:
-        mesh.has_old_pods = True
-        port = mesh.expose("db", "tcp", eks=server.port)
-        client, serving = server.open_pair(port)
-        assert not keeps_half_close(server, port)
-        mesh.has_old_pods = False
-        mesh.apply()
-        wait_for(lambda: keeps_half_close(server, port), "a connection without a tunnel")
-        serving.sendall(b"still open")
-        assert client.recv(100) == b"still open"
-
-
 @pytest.mark.parametrize("old", ["aks", "eks"])
-def test_shared_proxies_work_with_those_of_0_3_0(tmp_path, tmp_path_factory, old):
-    code = released.extract(released.COMMITS[4], tmp_path_factory.mktemp("release")).folder
-    with ExportedMesh(tmp_path, code={old: code}) as mesh, run_pods(1) as (pod,):
+def test_old_and_new_shared_proxies_work_together(tmp_path, old_code, old):
+    with ExportedMesh(tmp_path, code={old: old_code}) as mesh, run_pods(1) as (pod,):
         ports = [mesh.expose(protocol, protocol, eks=pod.port) for protocol in ("tcp", "http")]
         ports += mesh.export_members("members", pod.port, ["a", "b"]).values()
         for affinity in (False, True):

@@ -9,8 +9,6 @@ from datapath.mesh import read_json, wait_for
 from datapath.sockets import WAIT_S, Server, assert_open, describe, receive
 from datapath.web_pods import run_pods
 
-from meshkit.services.expose.pod.envoy_serving import OLD_CALLERS
-
 
 @pytest.fixture
 def mesh(tmp_path):
@@ -44,7 +42,7 @@ def test_rollout_changes_only_the_listeners_of_its_service_and_leaves_nothing(me
 
         after = [read_listeners(pod) for pod in mesh.pods.values()]
         changed = [{name for name in old if old[name] != new[name]} for old, new in zip(before, after, strict=True)]
-        assert changed == [{f"import.{first[0].getpeername()[1]}"}, {"mesh.rolling_shop", OLD_CALLERS}]
+        assert changed == [{f"import.{first[0].getpeername()[1]}"}, {"mesh.rolling_shop"}]
         wait_for(lambda: len(read_listeners(mesh.caller)) == len(before[0]) + 1, "the end of the unused listeners")
         assert_open(*first)
         assert receive(server.connect(first[0].getpeername()[1])) == describe(b"")

@@ -2,15 +2,12 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 
 import pytest
 from datapath.exported_mesh import ExportedMesh
-from datapath.mesh import Mesh, wait_for
+from datapath.mesh import wait_for
 from datapath.sockets import Server
 from datapath.tcp_scripts import create_script, play
-
-import released
 
 LARGE = dict(enumerate((5_000_000, 8_000_000, 20_000_000, 20_000_000, 50_000_000, 50_000_000)))
 SEEDS = range(300)
@@ -70,19 +67,3 @@ def test_member_of_headless_export_behaves_like_a_direct_connection(tmp_path):
         assert exposed == direct
         wait_for(lambda: not any(each.read()["open"] for each in mesh.pods.values()), "the end of all connections")
         assert mesh.server().read("/traffic")["cut"] == []
-
-
-def test_scripts_find_the_data_loss_of_release_011abee6(tmp_path):
-    (folder := tmp_path / "release").mkdir()
-    code = released.extract(released.COMMITS[2], folder).folder
-    with Mesh(tmp_path, code={"aks": code, "eks": code}) as old, Server() as server:
-        port = old.expose("scripts", "tcp", eks=server.port)
-        arrived = 0
-        script = next(
-            each
-            for seed in SEEDS
-            if (each := create_script(seed))[0].size and each[0].ending == "answers the half-close"
-        )
-        with suppress(ConnectionError):
-            arrived = play(script, server.connect(port), server.accept())[1].size
-        assert arrived < script[0].size

@@ -15,7 +15,7 @@ from federation.mesh import wait_for, writes
 
 from meshkit.lab import toolchain
 from meshkit.services.expose.pod.proxy_names import SELECTOR
-from released import COMMITS, extract
+from released import NEWEST, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -27,7 +27,7 @@ TRAFFIC = """(until [ -e /tmp/stop ]; do curl -sS -m 30 --rate 5/s '{address}/[1
 
 @pytest.fixture
 def team(unfederated, tmp_path_factory):
-    release = extract(COMMITS[4], tmp_path_factory.mktemp("release"))
+    release = extract(NEWEST, tmp_path_factory.mktemp("release"))
     # A release looks for its own version of the lab's tools.
     search_path = f"{toolchain.tool('helm').parent}{os.pathsep}{os.environ['PATH']}"
     run = partial(release.meshkit, environment=unfederated.lab.environment | {"PATH": search_path})

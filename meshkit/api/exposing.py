@@ -30,7 +30,6 @@ from meshkit.services.exports import export_installation, export_reader, export_
 from meshkit.services.expose import (
     desired_exposures,
     exposure_verification,
-    gateway_sizing,
     proxy_admission,
     proxy_installation,
     proxy_namespaces,
@@ -110,7 +109,6 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
     required = proxy_installation.find_required(context, [new], named)
     proxy_admission.check(context, required)
     if not dry_run:
-        gateway_sizing.warn_if_outdated(context)
         _confirm_losses(caller, old, new)
     if not dry_run and any("=" in text for text in request.to):
         caller.confirm(f"expose {new}?")

@@ -34,7 +34,7 @@ def format_flow(flow: Flow) -> tuple[str, ...]:
         flow.state,
         format_rate(flow.requests_per_second, is_tcp=flow.protocol == "tcp"),
         format_share(flow.window.error_share),
-        format_share(flow.window.abandoned_share if flow.can_count_abandoned else None),
+        format_share(flow.window.abandoned_share),
         format_duration(flow.median_s),
         format_duration(flow.p99_s),
         format_throughput(flow.sent_bytes_per_second),

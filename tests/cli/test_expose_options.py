@@ -184,14 +184,6 @@ def test_settings_before_first_exposure_apply_to_pods(run, world, fake):
     assert [each for each in read_containers(world).values() if "cpu" in each["resources"]["limits"]] == []
 
 
-def test_expose_warns_until_federate_has_sized_the_gateways(run, world):
-    context = world.context()
-    context.consul(context.federation.primary.name).delete_config_entry("service-defaults", "mesh-gateway")
-    assert "only 1,024 connections" in run(EXPOSE).err
-    run("federate")
-    assert "only 1,024 connections" not in run(EXPOSE).err
-
-
 def test_settings_need_an_existing_namespace_and_appear_in_the_dry_run(run):
     assert "namespace wbe does not exist" in run("expose proxies aks/wbe --set connections=5", 2).err
     assert "would store connections=5 for aks/web" in run("expose proxies aks/web --set connections=5 --dry-run").err

@@ -106,13 +106,11 @@ def change_flows(cluster, change):
 
 def test_abandoned_requests_have_a_column_and_a_hint(world, meshkit):
     change_flows(world.clusters["eks"], lambda _, flow: flow | {"errors": 0, "abandoned": flow["requests"]})
-    change_flows(
-        world.clusters["aks"], lambda _, flow: {k: flow[k] for k in flow.keys() - {"abandoned"}} | {"errors": 0}
-    )
+    change_flows(world.clusters["aks"], lambda _, flow: flow | {"errors": 0})
     result = meshkit("traffic", "backend")
     lines = [" ".join(line.split()) for line in result.out.splitlines()]
     assert lines[1].startswith("backend:8080 eks eks ready 100 req/s 0% 50.0% ")
-    assert lines[2].startswith("backend:8080 aks eks ready 100 req/s 0% - ")  # as with proxies of 0.3.0
+    assert lines[2].startswith("backend:8080 aks eks ready 100 req/s 0% 0% ")
     assert "meshkit traffic backend --requests" in result.err
 
 

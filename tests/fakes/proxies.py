@@ -33,7 +33,15 @@ class FakeProxies:
             "/pods": {},
             "/request": {"status": 200, "error": "", "seconds": 0.07},
             "/requests": {"complete_s": 60, "requests": []},
-            "/traffic": {"clock_s": 0, "uptime_s": 0, "exports": {}, "flows": [], "served": []},
+            "/traffic": {
+                "clock_s": 0,
+                "uptime_s": 0,
+                "exports": {},
+                "flows": [],
+                "served": [],
+                "cut": [],
+                "avoided_pods": {},
+            },
         }
         for name, cluster in world.clusters.items():
             cluster.proxies = partial(self._answer, name)

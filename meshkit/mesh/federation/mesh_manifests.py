@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, find_difference
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import acl, consul_names, gateway_service
 from meshkit.mesh.federation.state_files import FederationSecrets
 from meshkit.mesh.pki.authority import Series
@@ -20,8 +20,6 @@ PUBLIC_FLAG = "has_public_state"
 STATE_SECRET = "meshkit-state"  # noqa: S105 - the name of a Secret
 CA_KEY_SECRET = "meshkit-ca-key"  # noqa: S105 - the name of a Secret
 LEASE = "meshkit"
-CA_COPIES = (Ref("Secret", "digits-mesh", "digits"),)
-"""Secrets outside Consul's namespace that can contain the CA certificate as ``ca.crt``. Rotations update them."""
 
 
 def create_marker(federation: Federation, datacenter: Datacenter, federation_id: str, ca_fingerprint: str) -> Manifest:

@@ -281,6 +281,6 @@ def _call(context: Context, place: Place, exposure: SharedExposure) -> str:
     """Return why a proxy's request or its own test of the name fails, or an empty string."""
     (key,) = exposure.list_keys()
     answer = proxy_status.send_request(context, place, key, "/ready")
-    failures = (page.get("name_failures", {}).get(key) for page in proxy_status.read_pods(context, place).values())
+    failures = (page["name_failures"].get(key) for page in proxy_status.read_pods(context, place).values())
     error = answer["error"] or next(filter(None, failures), "")
     return f"can't call {exposure.dns_name} yet: {error}" if error else ""

@@ -159,7 +159,7 @@ HINT = "find out why the proxy can't read from Consul, then run the command agai
 
 
 def _wait(context: Context, is_done: Callable[[Trust], bool], missing: str) -> set[str]:
-    """Wait for all ready proxies. Return the namespaces whose proxies are too old to report their trust."""
+    """Wait for all ready proxies. Return the namespaces with proxies of 0.4.0, which don't report their trust."""
     places = proxy_namespaces.list_present(context, find_places(context.federation.all_exposures))
     outdated = set()
 

@@ -188,8 +188,7 @@ def _wait(context: Context, place: Place) -> None:
             error = page["errors"].get("consul")
             if error and status_page.classify_error("consul", error) != status_page.CANNOT_SIGN:
                 return f"pod {pod} can't read from Consul: {error}"
-        has_old_pods = any(page.get("has_old_pods") for page in pages.values())
-        return "old proxy pods still finish their connections" if has_old_pods else ""
+        return ""
 
     there = context.limit_to(replace(dc, namespace=place.namespace))
     hint = f"read the proxies' logs: {kubectl(dc.context, place.namespace)} logs -l {SELECTOR} --all-containers"

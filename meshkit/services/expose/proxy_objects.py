@@ -141,11 +141,6 @@ PROGRAM = Program(
     is_updated_in_place=True,
     is_nested=True,
 )
-OLD_ENTRY = """\
-import os, sys
-os.execvp(sys.executable, [sys.executable, os.path.join(os.path.dirname(__file__), "program.zip"), *sys.argv[1:]])
-"""
-"""Starts the program in pods of 0.1.0 that restart during an upgrade. They run the ConfigMap's ``__main__.py``."""
 
 
 def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iterator[Manifest]:
@@ -163,7 +158,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     yield create(
         "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
     )
-    yield create("ConfigMap", name=PROGRAM_MAP, data={"__main__.py": OLD_ENTRY}, binaryData=PROGRAM.binary_data)
+    yield create("ConfigMap", name=PROGRAM_MAP, binaryData=PROGRAM.binary_data)
     yield document
     mesh_ports = [
         {"name": "mesh", "port": MESH_PORT},

@@ -40,10 +40,6 @@ class SilentEnvoyError(UnreachableError):
     """A proxy's agent responds, but its Envoy doesn't."""
 
 
-class MissingPageError(UnreachableError):
-    """A proxy's agent lacks a page, usually because an earlier release has installed it."""
-
-
 def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
     """Return the ready pods of a namespace's proxies. ``ending`` adds those that still finish open requests."""
     pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
@@ -66,8 +62,7 @@ def read_page(context: Context, place: Place, pod: str, path: str) -> Json:
         raise SilentEnvoyError(
             f"pod {pod} returned HTTP status {status}, because Envoy doesn't respond", scope=str(place)
         )
-    kind = MissingPageError if status == HTTPStatus.NOT_FOUND else UnreachableError
-    raise kind(f"pod {pod} returned HTTP status {status}", scope=str(place))
+    raise UnreachableError(f"pod {pod} returned HTTP status {status}", scope=str(place))
 
 
 def read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
@@ -91,7 +86,7 @@ def read_places(context: Context, places: Iterable[Place]) -> tuple[Statuses, di
 
 def can_serve(report: DestinationStatus) -> bool:
     """Return whether a datacenter has ready pods that accept connections."""
-    return report["state"] == READY and not report.get("failure")
+    return report["state"] == READY and not report["failure"]
 
 
 def get_state(reports: Mapping[str, DestinationStatus], datacenter: str) -> str:
@@ -102,7 +97,7 @@ def get_state(reports: Mapping[str, DestinationStatus], datacenter: str) -> str:
     report = reports.get(datacenter)
     if report is None:
         return UNKNOWN
-    if report["state"] == READY and report.get("failure") and any(map(can_serve, reports.values())):
+    if report["state"] == READY and report["failure"] and any(map(can_serve, reports.values())):
         return NO_APPLICATION
     return report["state"]
 
@@ -141,8 +136,7 @@ COLLECT_S = 4.0
 def collect_statuses(context: Context, places: Iterable[Place], datacenter: str) -> dict[str, ProxyStatus]:
     """Return statuses of the ready proxies in one of the places' datacenters, by the UID of their pod.
 
-    A missing pod proves nothing, so read it directly. The mesh probe may be down or blocked, and the programs of 0.3.0
-    lack these pages.
+    A missing pod proves nothing, so read it directly. The mesh probe may be down or blocked.
     """
     namespaces = [
         each.namespace for each in places if each.datacenter == datacenter and not context.federation.is_shared(each)

@@ -112,8 +112,6 @@ class Flow:
     estimated_monthly_usd: float | None = None
     is_supplement: bool = False
     """Whether this is only what serving or unready proxies have counted for the callers."""
-    can_count_abandoned: bool = True
-    """False if a proxy runs meshkit 0.3.0 or earlier."""
 
     @property
     def key(self) -> tuple[str, int, str, str]:
@@ -160,7 +158,6 @@ def add_flows(flows: Sequence[Flow]) -> Flow:
         flows[0],
         state=next((each.state for each in flows if each.state != READY), READY),
         is_supplement=all(each.is_supplement for each in flows),
-        can_count_abandoned=all(each.can_count_abandoned for each in flows),
         is_chosen=any(each.is_chosen for each in flows),
         rtt_s=min((each.rtt_s for each in flows if each.rtt_s is not None), default=None),
         window=sum((each.window for each in flows), Counts()),
@@ -192,8 +189,6 @@ def _add_known(values: Iterable[float | None]) -> float | None:
 POD_TIMEOUT_S = 6.0
 UNREADY_TIMEOUT_S = 3.0
 """An unready proxy may hang for long, and then delays each sample by this time."""
-LATER_COUNTERS = {"resets": 0, "abandoned": 0}
-"""The counters that proxies of earlier releases lack."""
 START_S = 30.0
 """The age up to which a pod that has just become ready counts as new. An older pod may have served requests before."""
 
@@ -314,11 +309,11 @@ def _read_pod(context: Context, place: Place, pod: str, side: str) -> Reading:
     page = proxy_status.read_page(context, place, pod, "/traffic")
     try:
         flows = tuple(_parse_flow(place.datacenter, each) for each in page[side])
-        if side == "flows":  # proxies of commit 011abee6 have no such page
-            flows += tuple(replace(_parse_flow(each["from"], each), is_supplement=True) for each in page.get("cut", ()))
+        if side == "flows":
+            flows += tuple(replace(_parse_flow(each["from"], each), is_supplement=True) for each in page["cut"])
         exports = {key: str(state) for key, state in page["exports"].items()}
-        avoided = {key: list(map(_parse_avoided_pod, each)) for key, each in page.get("avoided_pods", {}).items()}
-        open_requests = {key: int(count) for key, count in page.get("open_requests", {}).items()}
+        avoided = {key: list(map(_parse_avoided_pod, each)) for key, each in page["avoided_pods"].items()}
+        open_requests = {key: int(count) for key, count in page.get("open_requests", {}).items()}  # not in 0.4.0
         clock_s = float(page["clock_s"])
         return Reading(clock_s, float(page["uptime_s"]), flows, exports, avoided, open_requests=open_requests)
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
@@ -342,6 +337,5 @@ def _parse_flow(source: str, entry: Json) -> Flow:
         state=str(entry["state"]),
         is_chosen=bool(entry["weight"]),
         rtt_s=None if entry["rtt_s"] is None else float(entry["rtt_s"]),
-        total=Counts(**{name: int((LATER_COUNTERS | entry)[name]) for name in COUNTERS}, times_ms=times),
-        can_count_abandoned="abandoned" in entry,
+        total=Counts(**{name: int(entry[name]) for name in COUNTERS}, times_ms=times),
     )

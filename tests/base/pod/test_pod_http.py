@@ -22,7 +22,7 @@ OK = b"HTTP/1.1 200 OK\r\n"
 WHOLE = OK + b"Content-Length: 3\r\n\r\nabc"
 OWN_CONNECTIONS = {
     "base/pod/timed_http.py",
-    "diagnosis/connectivity/pod/download_program.py",  # it hashes a download in blocks, and reports how much has arrived
+    "diagnosis/connectivity/pod/download_program.py",  # it hashes a download in blocks, and reports what has arrived
     "services/expose/pod/direct_tests.py",  # it needs the sockets, to test tunnels and greetings
 }
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import os
 import re
@@ -176,22 +175,6 @@ def test_loader_passes_arguments_and_rest_of_stdin():
         stdin = program.archive + json.dumps(addresses).encode() + b"\n"
         done = run_python(*adapt_command(program.create_loader_command("open"))[1:], input=stdin)
     assert json.loads(done.stdout) == {addresses[0]: "open", addresses[1]: "Connection refused"}
-
-
-@needs_linux("the program of a pod")
-def test_proxy_of_old_release_restarts_with_new_config_map(tmp_path):
-    """These pods mount the ConfigMap as the package meshkit.expose.pod."""
-    mount = tmp_path / "program/meshkit/expose/pod"
-    mount.mkdir(parents=True)
-    (mount / "__main__.py").write_text(proxy_objects.OLD_ENTRY)
-    for name, content in proxy_objects.PROGRAM.binary_data.items():
-        (mount / name).write_bytes(base64.b64decode(content))
-    environment = {"PYTHONPATH": str(tmp_path / "program")}
-
-    done = run_python("-S", "-m", "meshkit.expose.pod", "init", cwd=tmp_path, env=environment)
-
-    assert done.returncode == 0, done.stderr
-    assert "admin" in json.loads((tmp_path / "bootstrap.json").read_text())
 
 
 @pytest.fixture

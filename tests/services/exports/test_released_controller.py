@@ -1,7 +1,6 @@
-"""Exchange documents with the controller of 0.3.0."""
+"""Exchange documents with the controller of the newest release."""
 
 import json
-from dataclasses import replace
 
 import released
 from fakes.exports import STATE
@@ -13,21 +12,23 @@ from meshkit.services.expose.pod.proxy_names import CONFIG_KEY
 
 REWRITE = """
 import json, sys
-from meshkit.exports.controller import documents
-from meshkit.expose.planning.sites import ControllerSettings
-from meshkit.files import formats
+from meshkit.base.files import formats
+from meshkit.services.exports.pod import documents, exchange
+from meshkit.services.expose.planning.sites import ControllerSettings
 state, page, settings = map(json.loads, sys.argv[1:])
 formats.EXPORTS.check(page["format"], "the page")
+publisher = exchange.Publisher()
+publisher.publish("eks", documents.parse_entries(page["entries"], {}))
 print(json.dumps([
     documents.create_state_object(documents.parse_state(state)),
-    documents.to_json(documents.parse_entries(page["entries"])),
+    json.loads(b"".join(publisher.get_page({}).parts)),
     ControllerSettings.from_json(settings).digest,
 ]))
 """
 
 
 def test_both_versions_read_documents_of_each_other(mesh, tmp_path):
-    release = released.extract(next(each for each in released.COMMITS if each.startswith("4a2324b7")), tmp_path)
+    release = released.extract(released.NEWEST, tmp_path)
     mesh.export(
         "eks", annotations={"meshkit.dev/avoid-failing-pods": "false", "meshkit.dev/allow-ranges": "10.0.0.0/8"}
     )
@@ -39,9 +40,10 @@ def test_both_versions_read_documents_of_each_other(mesh, tmp_path):
     page = b"".join(publisher.get_page({}).parts).decode()
     settings = aks.find(Ref("ConfigMap", CONTROLLER_SETTINGS, SHARED_NAMESPACE))["data"][CONFIG_KEY]
 
-    state, entries, digest = json.loads(release.python(REWRITE, json.dumps(aks.find(STATE)), page, settings))
-    plain = [replace(entry, keeps_failing_pods=False, allowed_ranges=[])]
-    assert export_documents.parse_entries(entries, {}) == export_documents.parse_state(state).entries["eks"] == plain
+    state, answer, digest = json.loads(release.python(REWRITE, json.dumps(aks.find(STATE)), page, settings))
+    assert (entry.keeps_failing_pods, entry.allowed_ranges) == (True, ["10.0.0.0/8"])
+    assert export_documents.parse_entries(answer["entries"], answer["additions"]) == [entry]
+    assert export_documents.parse_state(state).entries["eks"] == [entry]
     assert digest == mesh.read("aks", SHARED_NAMESPACE)["settings"]
     aks.put(state)
     mesh.settle()

@@ -18,9 +18,6 @@ HEADLESS = "Headless"
 CLUSTER_SET_IP = "ClusterSetIP"
 DAMAGE = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
 
-ADDITIONS = ("allowed_ranges", "keeps_failing_pods", "has_manual_endpoints")
-"""The fields that 0.3.0 refuses in an entry. Documents have them under the key ``additions``, which it ignores."""
-
 IMPORT_FAILED = "ImportFailed"
 TOO_MANY_RANGES = "TooManyPortRanges"
 NO_ROOM = "NoRoom"
@@ -100,8 +97,6 @@ class Listeners:
 
     by_key: Mapping[str, int] = field(default_factory=dict)
     closed: Mapping[str, int] = field(default_factory=dict)
-    last: int = 0
-    """Only 0.3.0 uses this: the port that it assigned most recently."""
     blocks: Mapping[str, Sequence[Sequence[int]]] = field(default_factory=dict)
     """The first and last ports of each owner's blocks."""
 
@@ -118,30 +113,19 @@ class State:
 
 
 def dump_entries(entries: Iterable[Entry]) -> list[dict[str, Any]]:
-    """Return entries for JSON, without their additions. This is several times as fast as ``asdict``."""
-    return [
-        {key: value for key, value in vars(each).items() if key not in ADDITIONS}
-        | {"ports": list(map(vars, each.ports))}
-        for each in entries
-    ]
-
-
-def dump_additions(entries: Iterable[Entry]) -> dict[str, dict[str, Any]]:
-    """Return the additions that are set, by ``CLUSTER/NAMESPACE/NAME``."""
-    return {
-        f"{each.cluster}/{each.full_name}": added
-        for each in entries
-        if (added := {key: getattr(each, key) for key in ADDITIONS if getattr(each, key)})
-    }
+    """Return entries for JSON. This is several times as fast as ``asdict``."""
+    return [vars(each) | {"ports": list(map(vars, each.ports))} for each in entries]
 
 
 def parse_entries(listed: Sequence[Mapping[str, Any]], additions: Mapping[str, Mapping[str, Any]]) -> list[Entry]:
-    """Create entries from parsed JSON. Ignore the additions of later versions. Raise an exception from DAMAGE."""
+    """Create entries from parsed JSON. Raise an exception from DAMAGE.
+
+    Documents of 0.4.0 have some fields in ``additions``, by ``CLUSTER/NAMESPACE/NAME``.
+    """
 
     def parse(entry: Mapping[str, Any]) -> Entry:
         added = additions.get("{cluster}/{namespace}/{name}".format_map(entry), {})
-        known = {key: value for key, value in added.items() if key in ADDITIONS}
-        return Entry(**{**entry, **known, "ports": [Port(**port) for port in entry["ports"]]})
+        return Entry(**{**entry, **added, "ports": [Port(**port) for port in entry["ports"]]})
 
     return list(map(parse, listed))
 
@@ -154,7 +138,9 @@ def parse_state(found: Manifest | None) -> State | None:
         additions = data.get("additions", {})
         return State(
             entries={cluster: parse_entries(listed, additions) for cluster, listed in data["entries"].items()},
-            listeners=Listeners(**data["listeners"], blocks=data.get("blocks", {})),
+            listeners=Listeners(
+                data["listeners"]["by_key"], data["listeners"]["closed"], blocks=data.get("blocks", {})
+            ),
             imported=data["imported"],
             problems=[Problem(**each) for each in data["problems"]],
         )
@@ -166,9 +152,8 @@ def create_state_object(state: State) -> Manifest:
     """Return the ConfigMap that ``parse_state`` reads."""
     content = {
         "entries": {cluster: dump_entries(listed) for cluster, listed in state.entries.items()},
-        "additions": dump_additions(each for listed in state.entries.values() for each in listed),
         "listeners": {"by_key": state.listeners.by_key, "closed": state.listeners.closed},
-        "blocks": state.listeners.blocks,  # 0.3.0 refuses further keys among the listeners
+        "blocks": state.listeners.blocks,
         "imported": state.imported,
         "problems": list(map(vars, state.problems)),
     }

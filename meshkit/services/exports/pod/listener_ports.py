@@ -85,7 +85,7 @@ SMALL_SHARE = 512
 """The most ports of a namespace: usually, and while fewer than SHARE are free. Its exports can't use more at once."""
 
 MAX_BLOCKS = 9
-"""The blocks from MIN_BLOCK to SHARE. Only ports of 0.3.0, changed callers and a lost state give an owner more."""
+"""The blocks from MIN_BLOCK to SHARE. Only changed callers and a state without blocks give an owner more."""
 
 RETIRED = "/retired"
 """The suffix of the owner of a namespace's ports that rest before they become free. They are open to no caller."""

@@ -24,7 +24,7 @@ CONTROLLER_SETTINGS = "meshkit-exports"
 SYSTEM_NAMESPACES = ("kube-*", "openshift", "openshift-*", "gke-*", "gmp-*", "*-system")
 """The namespaces that take part in ServiceExports only if the operator names them exactly."""
 
-# Keys of a site's options. They are no fields, because a running controller of 0.3.0 refuses unknown fields.
+# Keys of a site's options. They are no fields, because a running controller refuses unknown fields.
 POLICY_ENTRIES = "policy_entries"
 """The number of ports or ranges that the network plugin keeps for each caller, if it has a limit."""
 

@@ -10,10 +10,10 @@ from dataclasses import asdict, dataclass, field, replace
 
 from meshkit.services.expose.pod.proxy_view import View
 
-VALUES_KEY = "consul.json"
-DIGEST_KEY = "sha256"
-CONSISTENT = "consistent-"
-"""The prefix of the keys of a second copy. Proxies of 0.3.0 write only the first, also with outdated values."""
+VALUES_KEY = "consistent-consul.json"
+DIGEST_KEY = "consistent-sha256"
+FORMER_KEYS = ("consul.json", "sha256")
+"""The only keys up to 0.3.0. Proxies of 0.4.0 let such a copy deny callers, so each write removes it."""
 
 Leaf = Mapping[str, str]
 Intentions = tuple[tuple[str, str], ...]
@@ -72,40 +72,22 @@ def merge(stored: ConsulValues, own: ConsulValues) -> ConsulValues:
     return replace(newest, leaf=choose_leaf(stored.leaf, own.leaf))
 
 
-def encode(values: ConsulValues) -> dict[str, str]:
-    """Return the data of a Secret. The digest reveals damage, because the standard library can't parse keys."""
+def encode(values: ConsulValues) -> dict[str, str | None]:
+    """Return a patch for a Secret's data. The digest reveals damage, because the standard library can't parse keys."""
     document = json.dumps(asdict(values)).encode()
     data = {VALUES_KEY: document, DIGEST_KEY: hashlib.sha256(document).hexdigest().encode()}
-    return {prefix + key: base64.b64encode(data[key]).decode() for prefix in ("", CONSISTENT) for key in data}
-
-
-def has_equal_copies(data: Mapping[str, str]) -> bool:
-    """Return whether a Secret's data has the same values for proxies of all versions."""
-    return all(data.get(key) == data.get(CONSISTENT + key) for key in (VALUES_KEY, DIGEST_KEY))
+    return {**dict.fromkeys(FORMER_KEYS), **{key: base64.b64encode(value).decode() for key, value in data.items()}}
 
 
 def decode(data: Mapping[str, str], identity: str) -> ConsulValues | None:
-    """Return the values in a Secret's data, or None if they are missing, damaged or of another namespace.
-
-    A later write by a proxy of 0.3.0 can deny callers and renew the certificate, but adds no caller and no root.
-    """
-    consistent = _decode_copy(data, identity, CONSISTENT)
-    other = _decode_copy(data, identity, "")
-    if consistent is None or other is None:
-        return consistent or other
-    intentions = restrict(consistent.intentions, other.intentions)
-    return replace(
-        consistent,
-        intentions=intentions,
-        read_at=consistent.read_at if intentions == consistent.intentions else other.read_at,
-        leaf=choose_leaf(consistent.leaf, other.leaf) if consistent.roots == other.roots else consistent.leaf,
-    )
+    """Return the values in a Secret's data, or None if they are missing, damaged or of another namespace."""
+    return _decode_keys(data, identity, VALUES_KEY, DIGEST_KEY) or _decode_keys(data, identity, *FORMER_KEYS)
 
 
-def _decode_copy(data: Mapping[str, str], identity: str, prefix: str) -> ConsulValues | None:
+def _decode_keys(data: Mapping[str, str], identity: str, values_key: str, digest_key: str) -> ConsulValues | None:
     try:
-        document = base64.b64decode(data[prefix + VALUES_KEY])
-        if base64.b64decode(data[prefix + DIGEST_KEY]).decode() != hashlib.sha256(document).hexdigest():
+        document = base64.b64decode(data[values_key])
+        if base64.b64decode(data[digest_key]).decode() != hashlib.sha256(document).hexdigest():
             return None
         values = ConsulValues(**json.loads(document))
         intentions = tuple((source, action) for source, action in values.intentions)

@@ -277,8 +277,7 @@ class CacheUpdater:
         secret = api.find(path)
         if secret is None:
             raise ProgramError(f"Secret {CACHE} {MISSING}")
-        data = secret.get("data") or {}
-        stored = cached_values.decode(data, identity)
+        stored = cached_values.decode(secret.get("data") or {}, identity)
         is_fresh = own is not None and 0 <= time.time() - own.read_at < FRESH_S
         if stored and is_fresh and stored.read_at > time.time() + MAX_SKEW_S:
             stored = replace(stored, read_at=0.0)
@@ -286,7 +285,7 @@ class CacheUpdater:
         if own is None:
             return
         wanted = cached_values.merge(stored, own) if stored else own
-        if wanted != stored or not cached_values.has_equal_copies(data):
+        if wanted != stored:
             metadata = {"resourceVersion": secret["metadata"]["resourceVersion"]}
             api.request("PATCH", path, {"metadata": metadata, "data": cached_values.encode(wanted)})
             self._state.record(cached=wanted)

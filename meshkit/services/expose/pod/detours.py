@@ -70,7 +70,7 @@ class PodChecker:
 
 
 def resolve_gateways(state: SharedState) -> None:
-    """Read the addresses of the ready gateway pods. The official chart and older releases have no such DNS name."""
+    """Read the addresses of the ready gateway pods. The official chart has no such DNS name."""
     if pods := state.get().view.config.get("gateway_pods"):
         with suppress(OSError):
             addresses = socket.gethostbyname_ex(pods["host"])[2]

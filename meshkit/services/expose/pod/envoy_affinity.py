@@ -37,12 +37,12 @@ POINTS_PER_POD = 128
 
 
 def create_sender(alpn: Sequence[str]) -> Json:
-    """Return the calling proxy's filter. The usual ALPN names follow, because proxies of 0.3.0 compare whole names."""
+    """Return the calling proxy's filter. Serving proxies compare only the start of the first ALPN name."""
     last_byte = r"int(re.extract(source.address, r'(\d+)\D\d+$', r'\1'))"
     # A percent sign would end the expression, so compute the remainder without it.
     index = f"{last_byte} - {last_byte} / {len(CHARACTERS)} * {len(CHARACTERS)}"
     first = f"{alpn[0]}/%CEL({list(CHARACTERS)}[{index}])%"
-    state = create_state(ALPN_STATE, ",".join((first, *alpn)))
+    state = create_state(ALPN_STATE, ",".join((first, *alpn[1:])))
     return create_extension("affinity", SET_STATE, on_new_connection=[state])
 
 

@@ -2,7 +2,6 @@
 
 ``to.NAME.PORT.DATACENTER`` leads to another proxy, ``app.NAME.PORT`` to the application, and ``peer.IDENTITY`` carries
 only the agent's requests. ``wire.NAME.PORT.DATACENTER`` carries the encrypted bytes of an HTTP port.
-``tunnel.NAME.PORT.DATACENTER`` carries TCP while a proxy of commit 011abee6 serves the port.
 """
 
 from __future__ import annotations
@@ -23,8 +22,7 @@ from meshkit.services.expose.pod.envoy_parts import (
     list_alpn,
 )
 from meshkit.services.expose.pod.envoy_serving import create_application_cluster, find_inner_listeners
-from meshkit.services.expose.pod.peer_routing import Routings
-from meshkit.services.expose.pod.proxy_names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, TUNNEL_PORT, WIRE
+from meshkit.services.expose.pod.proxy_names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, WIRE
 from meshkit.services.expose.pod.proxy_view import Address, Detour, Import, Json, View
 
 RENEWAL_S = 15
@@ -53,8 +51,6 @@ SEARCHING_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "1.5
 DISTANT_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "7s"}}
 """Envoy times the first ping while it still connects, so that ping's answer takes three round trips."""
 
-TUNNEL_HTTP2 = create_http2(4 << 20) | PINGS
-"""A tunnel loses the data that waits for its window when the server closes, so the window stays as it was."""
 
 STREAMS = 8
 """The streams in one HTTP/2 connection between proxies. A lost packet delays all of them."""
@@ -86,9 +82,8 @@ def has_wire(view: View, port: Import, identity: str) -> bool:
     return port["protocol"] != "tcp" and not view.is_own(identity)
 
 
-def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
+def create_clusters(view: View) -> Iterator[Json]:
     """Yield all clusters."""
-    yield create_cluster("tunnel", [("127.0.0.1", TUNNEL_PORT)]) | create_upstream_options(TUNNEL_HTTP2, {})
     yield from envoy_tracing.create_clusters(view)
     for identity in view.peers:
         yield _create_peer_cluster(view, identity)
@@ -97,11 +92,8 @@ def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
         if port["overflow"]:
             cluster = create_cluster(f"overflow.{port['key']}", [("127.0.0.1", OVERFLOW_PORT)])
             yield cluster | create_upstream_options(get_http2(view, port), {"idle_timeout": "60s"})
-        for name, identity in port["peers"].items():
+        for name in port["peers"]:
             yield from _create_import_clusters(view, port, name)
-            if routings[port["key"]].has_tunnels:
-                cluster = _create_mesh_cluster(view, f"tunnel.{port['key']}.{name}", identity)
-                yield cluster | create_upstream_options(TUNNEL_HTTP2, RENEWAL)
     for export in view.exports:
         yield create_application_cluster(view, export)
     for name, address in find_inner_listeners(view).items():

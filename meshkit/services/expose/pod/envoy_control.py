@@ -106,7 +106,7 @@ class Files:
         self._write("leaf", [typed(f"{TLS}.Secret", name="leaf", tls_certificate=leaf)])
         self._write("runtime", [envoy_logs.create_runtime(view)])
         self._write("jwt", [create_jwt_filter(view)])
-        self._write("clusters", create_clusters(view, routings))
+        self._write("clusters", create_clusters(view))
         self._write("overflow", [create_overflow_routes(view, routings)])
         self._write("source", [create_source_routes(view, routings)])
         self._write("destination", [create_destination_routes(view)])
@@ -154,10 +154,10 @@ class Files:
 
 
 def _read_listeners() -> list[Json]:
-    """Return the listeners that an earlier agent in this pod has written. Those of 0.3.0 have a drain time instead."""
+    """Return the listeners that an earlier agent in this pod has written."""
     path = Path("listeners.json")
-    found = json.loads(path.read_text(encoding="ascii"))["resources"] if path.exists() else []
-    return [each for each in found if "filter_chain_matcher" in each]
+    found: list[Json] = json.loads(path.read_text(encoding="ascii"))["resources"] if path.exists() else []
+    return found
 
 
 def find_unapplied(versions: Mapping[str, str]) -> list[str]:

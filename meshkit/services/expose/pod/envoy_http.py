@@ -36,7 +36,7 @@ KEPT = {name: f"{PREFIX}-kept-{name}" for name in ("x-forwarded-proto", "referer
 """The request headers that Envoy would add, remove or reject, and the headers that hold their values meanwhile."""
 
 CLIENT_HEADER = f"{PREFIX}-client"
-"""The client's address for session affinity. Because of its prefix, serving proxies of 0.3.0 remove it too."""
+"""The client's address for session affinity. Because of its prefix, the serving proxy removes it."""
 
 MAX_HEADERS = {"max_headers_count": 10_000}
 MAX_HEADERS_KIB = 1024

@@ -310,7 +310,7 @@ class LogReader:
             self._events.popitem(last=False)
 
     def _add_ending(self, line: str) -> None:
-        _, name, downstream_id, upstream_id, flags, *more = line.split(maxsplit=6)
+        _, name, downstream_id, upstream_id, flags, connect_ms, fields = line.split(maxsplit=6)
         downstream = self._events.pop(downstream_id, "")
         upstream = self._events.pop(upstream_id, "")
         if name.startswith("to."):
@@ -321,10 +321,8 @@ class LogReader:
             is_ended_by_caller = "N" not in downstream
         if counter:
             self._endings = replace(self._endings, **{counter: _increase(getattr(self._endings, counter), name)})
-        if more:  # the chains that a released agent has written lack these fields
-            connect_s = parse_seconds(more[0]) or 0.0
-            ending = Ending(name, counter, flags.strip("-"), is_ended_by_caller, connect_s, fields=more[1])
-            self._receiver.add_connection(ending)
+        connect_s = parse_seconds(connect_ms) or 0.0
+        self._receiver.add_connection(Ending(name, counter, flags.strip("-"), is_ended_by_caller, connect_s, fields))
 
 
 def _classify_import(client: str, mesh: str, *, has_failed: bool) -> CounterName:

@@ -18,10 +18,8 @@ from meshkit.services.expose.pod.envoy_parts import (
     RECEIVE_BUFFER,
     TYPES,
     UNSENT_LIMIT,
-    USUAL_ATTEMPTS,
     create_address,
     create_extension,
-    create_header,
     list_alpn,
 )
 from meshkit.services.expose.pod.filter_chains import (
@@ -38,7 +36,6 @@ from meshkit.services.expose.pod.proxy_names import (
     LOCAL_PORT,
     MESH_PORT,
     OVERFLOW_PORT,
-    SERVICE_HEADER,
     TUNNEL_PORT,
     WIRE,
 )
@@ -119,12 +116,8 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> Choice:
     key = port["key"]
     if port["protocol"] != "tcp":
         return choose_always(create_chain(key, [envoy_http.create_entrance(view, port)]))
-    logs = envoy_logs.create_tcp_access_logs(view, port)
-    if routing.is_tunneled:
-        tunnel = {"hostname": f"{port['name']}:{port['port']}", "headers_to_add": [create_header(SERVICE_HEADER, key)]}
-        proxy = create_tcp_proxy("", logs, USUAL_ATTEMPTS.number, cluster="tunnel", tunneling_config=tunnel)
-        return choose_always(create_chain(key, [proxy]))
     if not routing.weights:
+        logs = envoy_logs.create_tcp_access_logs(view, port)
         # A filter whose cluster doesn't exist closes connections too, and can log them.
         return choose_always(create_chain(key, [create_tcp_proxy("", logs, cluster="none")]) if logs else CLOSED)
     return choose_by_weight([(_create_tcp_chain(view, port, name), weight) for name, weight in routing.weights.items()])

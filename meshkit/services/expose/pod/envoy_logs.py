@@ -21,7 +21,7 @@ from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View
 from meshkit.services.expose.pod.record_format import SAMPLED_IDS, Levels, get_weight
 
 ID_HEADER = "x-meshkit-envoy-request"
-"""Carries a request's ID between the proxies. Because of its prefix, released serving proxies remove it too."""
+"""Carries a request's ID between the proxies. Because of its prefix, the serving proxy removes it."""
 
 COPY_HEADER = "x-meshkit-request"
 RECORD_METADATA = "record"

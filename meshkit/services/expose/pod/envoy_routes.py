@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -28,14 +28,9 @@ from meshkit.services.expose.pod.proxy_names import (
 from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View, has_affinity
 
 ATTEMPT_HEADER = f"{PREFIX}-attempt-count"
-FAIL_HEADER = f"{PREFIX}-immediate-health-check-fail"
-"""With this header in a response, an application could make a calling proxy of 0.3.0 close all connections to it."""
 
 OVERFLOW_BODY_BYTES = 1 << 20
 """The largest request body that a proxy keeps for another attempt."""
-
-PLAIN = create_header("x-forwarded-proto", "http") | {"append_action": "ADD_IF_ABSENT"}
-"""Without this header, a proxy of commit 011abee6 would report its own TLS connection to the application."""
 
 CLIENT = create_header(CLIENT_HEADER, "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%")
 
@@ -65,7 +60,7 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
     for port in (each for each in view.imports if each["overflow"]):
         key = port["key"]
         attempts = _get_request_attempts(view, routings[key], port["peers"].values())
-        forward = partial(_forward, f"to.{key}", old=routings[key].old, attempts=attempts)
+        forward = partial(_forward, f"to.{key}", attempts=attempts)
         mark = envoy_logs.mark_route(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
@@ -75,15 +70,10 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
 
 
 def create_destination_routes(view: View) -> Json:
-    """Return the routes to applications, each for its callers only. Tunnels serve tests and older proxies."""
+    """Return the routes to applications, each for its callers only. Tunnels to TCP ports serve tests."""
     routes = _create_status_routes(view)
     routes += [route for each in view.exports for route in _create_export_routes(view, each)]
-    return _create_table(
-        "destination",
-        routes,
-        request_headers_to_remove=[SERVICE_HEADER, HASH_HEADER],
-        response_headers_to_remove=[FAIL_HEADER],
-    )
+    return _create_table("destination", routes, request_headers_to_remove=[SERVICE_HEADER, HASH_HEADER])
 
 
 def _create_peer_route(view: View, identity: str) -> Json:
@@ -155,19 +145,15 @@ def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Js
     key = port["key"]
     attempts = _get_request_attempts(view, routing, (port["peers"][name] for name in routing.weights))
     if port["protocol"] == "tcp":
-        # Without tunnels, this route serves the agent's test, because only a tunnel reports why a connection fails.
+        # This route serves the agent's test, because only a tunnel reports why a connection fails.
         peers = {port["peers"][name]: weight for name, weight in routing.weights.items()}
-        action = (
-            _forward(f"tunnel.{key}", routing.weights)
-            if routing.has_tunnels
-            else _forward("peer", peers, attempts=attempts)
-        )
-        return [{"match": _match_connect(key), **action}]
+        return [{"match": _match_connect(key), **_forward("peer", peers, attempts)}]
+
     headers = [CLIENT] if has_affinity(port) else []
-    if envoy_logs.has_record(view) and not routing.old:  # a proxy of commit 011abee6 would pass the ID on
+    if envoy_logs.has_record(view):
         headers.append(envoy_logs.create_id(view, port))
     client = {"request_headers_to_add": headers}
-    forward = _forward(f"to.{key}", routing.weights, routing.old, attempts) | client
+    forward = _forward(f"to.{key}", routing.weights, attempts) | client
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
     if not routing.spares:
         return routes
@@ -187,16 +173,11 @@ def _get_request_attempts(view: View, routing: Routing, identities: Iterable[str
     return get_calling_attempts(view, identities, RESPONSIVE_ATTEMPTS if routing.is_responsive else USUAL_ATTEMPTS)
 
 
-def _forward(
-    prefix: str, weights: Mapping[str, int], old: Collection[str] = (), attempts: Attempts = USUAL_ATTEMPTS
-) -> Json:
+def _forward(prefix: str, weights: Mapping[str, int], attempts: Attempts) -> Json:
     """Return the action that sends requests to the clusters ``PREFIX.NAME``, by the weights of the names."""
     if not weights:
         return _respond(HTTPStatus.SERVICE_UNAVAILABLE, "all datacenters are drained\n")
-    chosen = [
-        {"name": f"{prefix}.{name}", "weight": weight, "request_headers_to_add": [PLAIN] if name in old else []}
-        for name, weight in weights.items()
-    ]
+    chosen = [{"name": f"{prefix}.{name}", "weight": weight} for name, weight in weights.items()]
     return {"route": _create_action(attempts) | {"weighted_clusters": {"clusters": chosen}}}
 
 
@@ -232,9 +213,7 @@ def _create_status_routes(view: View) -> list[Json]:
     tag = hashlib.sha256(states.encode()).hexdigest()[:16]
     unchanged = _match(STATUS)
     unchanged["headers"].append({"name": "if-none-match", "string_match": {"exact": tag}})
-    headers = [create_header("etag", tag)]
-    if not view.has_old_pods:
-        headers.append(create_header(DIRECT_HEADER, "1"))
+    headers = [create_header("etag", tag), create_header(DIRECT_HEADER, "1")]
     if view.silent_pods:
         headers.append(
             create_header(LOSS_HEADER, hashlib.sha256(str(sorted(view.silent_pods)).encode()).hexdigest()[:8])

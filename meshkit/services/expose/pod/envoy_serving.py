@@ -30,7 +30,7 @@ from meshkit.services.expose.pod.envoy_parts import (
     get_alpn,
 )
 from meshkit.services.expose.pod.filter_chains import CLOSED, Choice, choose_by_alpn, create_chain, create_tcp_proxy
-from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR, LOCAL_PORT
+from meshkit.services.expose.pod.proxy_names import LOCAL_PORT
 from meshkit.services.expose.pod.proxy_view import (
     Address,
     Avoidance,
@@ -127,9 +127,6 @@ MESH = "mesh"
 LOCAL = "local"
 """The listeners for other proxies, and for the proxy itself. The second one admits only the proxy's own identity."""
 
-OLD_CALLERS = "mesh.old-callers"
-"""The listener that finds a member's Service for proxies of 0.3.0, whose ALPN names only the member's port."""
-
 INNER_HOSTS = IPv4Network("127.128.0.0/10")
 
 
@@ -137,7 +134,7 @@ def find_inner_listeners(view: View) -> dict[str, Address]:
     """Return the addresses of the listeners for members, by name. A hash keeps them stable while others come and go."""
     groups = sorted(set(filter(None, map(get_member_group, view.exports))))
     names: dict[int, str] = {}
-    for name in (OLD_CALLERS, *(f"{outer}.{group}" for outer in _list_outer_listeners(view) for group in groups)):
+    for name in (f"{outer}.{group}" for outer in _list_outer_listeners(view) for group in groups):
         number = zlib.crc32(name.encode()) % INNER_HOSTS.num_addresses
         while number in names:
             number = (number + 1) % INNER_HOSTS.num_addresses
@@ -153,7 +150,8 @@ def create_choices(view: View) -> Iterator[tuple[str, Choice]]:
             groups[get_member_group(each)].append(each)
     ports = groups.pop("", [])
     for outer in _list_outer_listeners(view):
-        yield from _create_member_choices(view, outer, groups)
+        for group, exports in groups.items():
+            yield f"{outer}.{group}", _create_member_choice(view, outer, group, exports)
         yield outer, _create_outer_choice(view, outer, ports, list(groups))
 
 
@@ -172,25 +170,13 @@ def _create_outer_choice(view: View, outer: str, ports: Sequence[Export], groups
     tls = _create_server_tls([caller], outer)
     uploads = create_chain(outer, [envoy_http.create_exit(view, is_for_uploads=True)], transport_socket=tls)
     requests = create_chain(outer, [envoy_http.create_exit(view)], transport_socket=tls)
-    anywhere = {envoy_http.UPLOAD_ALPN: uploads, ANY_TCP_PORT: _pass_on(OLD_CALLERS) if outer == MESH else CLOSED}
+    anywhere = {envoy_http.UPLOAD_ALPN: uploads, ANY_TCP_PORT: CLOSED}
     return choose_by_alpn(leading, anywhere, default=requests)
 
 
-def _create_member_choices(
-    view: View, outer: str, groups: Mapping[str, Sequence[Export]]
-) -> Iterator[tuple[str, Choice]]:
-    for_old_callers: dict[tuple[str, ...], Json] = {}
-    for group, exports in groups.items():
-        name = f"{outer}.{group}"
-        passage = _pass_on(name)
-        leading: dict[tuple[str, ...], Json] = {}
-        for alpn, chain in (each for export in exports for each in _create_tcp_chains(view, outer, export)):
-            leading[get_alpn(group), alpn] = chain
-            leading[alpn,] = chain
-            for_old_callers[alpn,] = passage
-        yield name, choose_by_alpn(leading, anywhere={})
-    if outer == MESH:
-        yield OLD_CALLERS, choose_by_alpn(for_old_callers, anywhere={})
+def _create_member_choice(view: View, outer: str, group: str, exports: Sequence[Export]) -> Choice:
+    chains = (each for export in exports for each in _create_tcp_chains(view, outer, export))
+    return choose_by_alpn({(get_alpn(group), alpn): chain for alpn, chain in chains}, anywhere={})
 
 
 def _pass_on(listener: str) -> Json:
@@ -201,10 +187,7 @@ def _create_tcp_chains(view: View, outer: str, export: Export) -> Iterator[tuple
     """Yield each admitted caller's ALPN name with its chain. The callers in one datacenter share a chain."""
     for datacenter in sorted(set(export["callers"].values())):
         callers = [name for name, at in export["callers"].items() if at == datacenter and view.is_allowed(name)]
-        if outer == LOCAL:
-            callers = list(filter(view.is_own, callers))
-        elif EXPORT_SEPARATOR in export["name"]:  # only proxies before 0.3.0 call their siblings, and none is shared
-            callers = [name for name in callers if not view.is_own(name)]
+        callers = [name for name in callers if view.is_own(name) == (outer == LOCAL)]
         if callers:
             # The handshake checks the caller. An RBAC filter would let a server's greeting pass.
             tls = _create_server_tls([{"exact": view.get_spiffe_id(name, datacenter)} for name in callers], outer)

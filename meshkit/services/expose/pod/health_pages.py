@@ -58,7 +58,6 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
         "open": traffic_counters.count_open(),
         "silent_pods": sorted(address for address, _ in view.silent_pods),
         "detours": sorted({view.peers[name]["datacenter"] for name, each in view.detours.items() if each.is_active}),
-        "has_old_pods": view.has_old_pods,
         "limits": dict(view.limits),
         "reached_limits": traffic_counters.list_recent_limits(snapshot.limits_reached_at),
         "name_failures": dict(snapshot.name_failures),
@@ -211,7 +210,7 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
             yield "meshkit_proxy_problem", (("reason", reason),), 1
         for limit in status["reached_limits"]:
             yield "meshkit_proxy_limit_reached", (("limit", limit),), 1
-        for name in status.get("failing_handshakes", ()):
+        for name in status["failing_handshakes"]:
             yield "meshkit_proxy_handshakes_failing", (("dst_cluster", name),), 1
     for name, key in (("before", "ValidAfter"), ("after", "ValidBefore")):
         if text := view.leaf.get(key):
@@ -338,7 +337,7 @@ def _find_pod(view: View, address: str) -> str:
 
 
 def _read_siblings(snapshot: Snapshot) -> Iterator[Report]:
-    """Yield the reports of the ready proxies, which may include this one. Proxies of 0.3.0 have none."""
+    """Yield the reports of the ready proxies, which may include this one."""
     began = time.monotonic()
     for host, port in withdrawal.list_agents(snapshot):
         report = Report(requests=[], avoided_pods=[], is_complete=False)

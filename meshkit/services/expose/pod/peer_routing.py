@@ -28,7 +28,6 @@ from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod.proxy_names import (
     DENIED,
-    DIRECT_HEADER,
     DRAINED,
     ERROR_HEADER,
     FAILURE,
@@ -89,8 +88,6 @@ class PeerReport:
     """The shortest recent round trip."""
     usual_rtt_s: float = TIMEOUT_S
     """The median of the last round trips, which includes the delays of busy proxies."""
-    is_old: bool | None = None
-    """Whether the peer has pods that accept TCP only through tunnels, or None before its first response."""
     loss: str = ""
     timeouts: int = 0
     """The number of timeouts after which a new connection may help."""
@@ -227,7 +224,6 @@ class PeerWatcher:
         self._report = replace(
             self._report,
             loss=response.headers.get(LOSS_HEADER, ""),
-            is_old=not response.headers.get(DIRECT_HEADER),
             rtt_s=min(self._times),
             usual_rtt_s=statistics.median(list(self._times)[-USUAL_POLLS:]),
         )
@@ -291,12 +287,6 @@ class Routing:
     """The datacenters to which a request overflows, nearest first."""
     lost: frozenset[str] = frozenset()
     """The silent datacenters whose open connections Envoy must close, so that clients reconnect to another one."""
-    is_tunneled: bool = False
-    """Whether TCP goes through HTTP/2 tunnels, which lose data. Proxies of commit 011abee6 accept nothing else."""
-    has_tunnels: bool = False
-    """Whether such tunnels may still be open."""
-    old: frozenset[str] = frozenset()
-    """The datacenters that serve an HTTP port with proxies of commit 011abee6."""
     is_responsive: bool = False
     """Whether the proxies of all chosen datacenters answer polls. Only HTTP ports use this."""
     datacenters: frozenset[str] = frozenset()
@@ -324,16 +314,12 @@ def decide(view: View, port: Import, reports: Mapping[str, PeerReport], before: 
     lost = silent if can_move else frozenset[str]()
     common = Routing(weights, lost=lost, datacenters=frozenset(reports))
     if port["protocol"] == "tcp":
-        # An old proxy would answer a direct connection with an HTTP error, which the client would read as data.
-        weights = {name: weight for name, weight in weights.items() if reports[name].is_old is not None}
-        is_tunneled = any(reports[name].is_old for name in weights)
-        return replace(common, weights=weights, is_tunneled=is_tunneled, has_tunnels=is_tunneled or before.has_tunnels)
+        return common
     spares = {}
     if port["overflow"]:
         spares = {name: ready[name] for name in ready.keys() - weights.keys() - shares.keys()}
-    old = frozenset(name for name, each in reports.items() if each.is_old)
     is_responsive = not any(reports[name].problem for name in weights)
-    return replace(common, spares=_sort_by_distance(spares, before.spares), old=old, is_responsive=is_responsive)
+    return replace(common, spares=_sort_by_distance(spares, before.spares), is_responsive=is_responsive)
 
 
 def find_destinations(view: View, port: Import, reports: Mapping[str, PeerReport]) -> dict[str, Destination]:

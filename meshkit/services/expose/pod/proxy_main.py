@@ -20,10 +20,7 @@ def main() -> None:
 def run() -> None:
     """Run the agent, and let open requests end after SIGTERM."""
     # Each container compiles what it imports, and the pod's start waits for the init container.
-    from meshkit.services.expose.pod.proxy_agent import (
-        Agent,  # noqa: PLC0415
-        PageServer,  # noqa: PLC0415
-    )
+    from meshkit.services.expose.pod.proxy_agent import Agent, PageServer  # noqa: PLC0415
 
     signal.signal(signal.SIGTERM, lambda *_: None)  # a container's first process gets no signal without a handler
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])

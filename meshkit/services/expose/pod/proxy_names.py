@@ -50,7 +50,7 @@ AGENT_PORT = 9100
 MESH_PORT = 20000
 FIRST_IMPORT_PORT = 21000
 TUNNEL_PORT = 19001
-"""The port on loopback at which Envoy routes the agent's requests and TCP tunnels."""
+"""The port on loopback at which Envoy routes the agent's polls and test tunnels."""
 
 OVERFLOW_PORT = 19002
 """The port on loopback at which Envoy sends each attempt of a request to another datacenter."""
@@ -62,7 +62,7 @@ ALIVE_PORT = 19004
 """The port at which Envoy answers each request with status 200, unless it refuses all calls."""
 
 NEW_PORT_NAME = "mesh-tcp"
-"""A second name of the mesh port. Pods of commit 011abee6 lack it, so EndpointSlices show whether any are left."""
+"""A second name of the mesh port. If their EndpointSlices lack it, proxies of 0.4.0 withhold ``DIRECT_HEADER``."""
 
 DEFAULT_LIMITS = {"connections": 3000, "memory_bytes": 1 << 30, "window_bytes": 512 << 10}
 """A calling pod's open connections or requests to one port, Envoy's memory, and the window of an HTTP/2 stream."""
@@ -98,7 +98,7 @@ WIRE = "wire"
 """The prefix of the listeners within Envoy that pass an HTTP cluster's encrypted bytes to a TCP cluster."""
 
 DIRECT_HEADER = "x-meshkit-direct"
-"""The header with which a proxy reports that all pods of its namespace accept TCP without a tunnel."""
+"""A header of each answer to a poll. Without it, a calling proxy of 0.4.0 sends TCP through tunnels that lose data."""
 
 LOSS_HEADER = "x-meshkit-loss"
 """The header with which a proxy reports that a gateway or another proxy is silent. Its value identifies these pods."""

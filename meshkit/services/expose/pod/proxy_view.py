@@ -19,7 +19,6 @@ from meshkit.services.expose.pod.proxy_names import (
     DRAINED,
     EXPORT_SEPARATOR,
     MESH_PORT,
-    NEW_PORT_NAME,
     NO_HOST,
     NO_KEYS,
     NO_PODS,
@@ -55,12 +54,6 @@ def _list_endpoints(endpoint_slice: Slice, condition: str) -> list[Endpoint]:
         return []
     endpoints = endpoint_slice.get("endpoints") or ()
     return [each for each in endpoints if each.get("conditions", {}).get(condition) is not False]
-
-
-def _may_serve(endpoint: Endpoint) -> bool:
-    """Return whether a pod may still get connections."""
-    conditions = endpoint.get("conditions", {})
-    return bool(conditions.get("serving")) or not conditions.get("terminating")
 
 
 def get_hostname(endpoint: Endpoint) -> str:
@@ -111,7 +104,7 @@ class Import(TypedDict):
 
 
 class Member(TypedDict):
-    """One pod of a headless Service. Its export has no ``service``, or older agents would use all of the pods."""
+    """One pod of a headless Service. It replaces the export's ``service``, which would lead to all of the pods."""
 
     service: str
     hostname: str
@@ -222,7 +215,7 @@ class View:
     @cached_property
     def imports(self) -> Sequence[Import]:
         """Return the ports that this namespace calls."""
-        defaults = {"service": "", "outage_s": 0, "overflow": []}  # released versions write fewer keys
+        defaults = {"service": "", "outage_s": 0, "overflow": []}  # a stored configuration can lack these keys
         return [
             cast("Import", defaults | {"hostname": each["name"], "exposure": each["name"]} | each)
             for each in self.config.get("imports", ())
@@ -268,16 +261,6 @@ class View:
     def limits(self) -> Mapping[str, int]:
         """Return the limits of this pod, with the keys of ``DEFAULT_LIMITS``."""
         return DEFAULT_LIMITS | dict(self.config.get("limits", {}))
-
-    @property
-    def has_old_pods(self) -> bool:
-        """Return whether this namespace has proxies of commit 011abee6, which accept TCP only through tunnels."""
-        return any(
-            _may_serve(endpoint)
-            for each in self._list_slices(PROXY)
-            if all(port.get("name") != NEW_PORT_NAME for port in each.get("ports") or ())
-            for endpoint in each.get("endpoints") or ()
-        )
 
     @property
     def is_complete(self) -> bool:

@@ -25,7 +25,7 @@ class DestinationStatus(TypedDict):
     rtt_s: float | None
     detail: str
     weight: int
-    failure: NotRequired[str]
+    failure: str
 
 
 class Outcomes(TypedDict):
@@ -78,29 +78,29 @@ class ProxyStatus(TypedDict):
     """Each called port, by serving datacenter."""
     open: dict[str, int]
     """The open requests and connections by Envoy's cluster."""
-    silent_pods: NotRequired[list[str]]
-    detours: NotRequired[list[str]]
-    has_old_pods: NotRequired[bool]
-    limits: NotRequired[dict[str, int]]
-    reached_limits: NotRequired[list[str]]
+    silent_pods: list[str]
+    detours: list[str]
+    limits: dict[str, int]
+    reached_limits: list[str]
     """The limits that were reached in the last minute."""
-    name_failures: NotRequired[dict[str, str]]
+    name_failures: dict[str, str]
     """Why the names that callers use don't work, by called port."""
-    entrance_tests: NotRequired[list[dict[str, Series]]]
+    entrance_tests: list[dict[str, Series]]
     """The recent rounds of test connections to the proxies by ``HOST:PORT``, if any of them had a fault."""
-    stalls: NotRequired[dict[str, dict[str, int]]]
+    stalls: dict[str, dict[str, int]]
     """The recent connections that have opened but carried no data, by called port and caller's address."""
-    undelivered: NotRequired[dict[str, int]]
+    undelivered: dict[str, int]
     """The recent connections to pods whose kernel didn't confirm a request, by served port."""
-    outcomes: NotRequired[dict[str, Outcomes]]
+    outcomes: dict[str, Outcomes]
     """The called ports with recent failed or slow requests."""
-    avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]
+    avoided_pods: dict[str, list[AvoidedPod]]
     """The pods that hang or fail while their siblings work, by served port."""
-    withdrawn: NotRequired[str]
+    withdrawn: str
     """Why this proxy leaves the calls to its siblings, or an empty string."""
-    failing_handshakes: NotRequired[list[str]]
+    failing_handshakes: list[str]
     """The datacenters on whose path one of several gateways or proxies fails."""
     trust: NotRequired[Trust]
+    """Proxies of 0.4.0 lack this key."""
 
 
 REQUIRED_KEYS = ProxyStatus.__required_keys__

@@ -11,7 +11,6 @@ import json
 import re
 import time
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlencode
 
@@ -27,7 +26,7 @@ READ_S = 10.0
 """The time for Envoy's largest page, which has all histograms. Prometheus waits as long by default."""
 
 PATTERN = (
-    r"^server\.uptime$|^cluster\.((to|tunnel)\.[^.]+\.\d+\.[^.]+|app\.[^.]+\.\d+)\."
+    r"^server\.uptime$|^cluster\.(to\.[^.]+\.\d+\.[^.]+|app\.[^.]+\.\d+)\."
     r"(upstream_rq_(completed|total|5xx|time)|upstream_cx_([rt]x_bytes_total|connect_attempts_exceeded)|grpc\.\w+)$"
 )
 GRPC_ERRORS = (2, 4, 12, 13, 14, 15)
@@ -59,15 +58,8 @@ def read_stats() -> Json:
 
 def count_open() -> dict[str, int]:
     """Return the open requests and TCP connections by ``to.NAME.PORT.DATACENTER`` and by ``app.NAME.PORT``."""
-    found = Counter[str]()
-    for name, count in envoy_control.read_stats(
-        r"^cluster\.(to|tunnel|app)\..*\.upstream_rq_active$", "Gauges"
-    ).items():
-        _, kind, *port, _ = name.split(".")
-        if kind == "tunnel":
-            kind = "to"
-        found[".".join((kind, *port))] += count
-    return {name: count for name, count in found.items() if count > 0}
+    found = envoy_control.read_stats(r"^cluster\.(to|app)\..*\.upstream_rq_active$", "Gauges")
+    return {name.removeprefix("cluster.").rpartition(".")[0]: count for name, count in found.items() if count > 0}
 
 
 def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) -> Json:
@@ -101,8 +93,8 @@ def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) 
         "flows": flows,
         "served": served,
         "cut": cut,
-        "avoided_pods": status.get("avoided_pods", {}),
-        "open_requests": {port["key"]: status.get("open", {}).get(f"app.{port['key']}", 0) for port in view.exports},
+        "avoided_pods": status["avoided_pods"],
+        "open_requests": {port["key"]: status["open"].get(f"app.{port['key']}", 0) for port in view.exports},
     }
 
 
@@ -166,10 +158,8 @@ def _count_import(stats: Json, endings: Endings, path: str, protocol: str) -> Js
     name = f"to.{path}"
     if protocol != "tcp":
         return _count_requests(stats, name, protocol)
-    tunnels = _count_requests(stats, f"tunnel.{path}", protocol)
-    direct = _count_bytes(stats, name) | _count_endings(endings, name)
-    direct["requests"] = stats.get(f"cluster.{name}.upstream_rq_total", 0) + endings.refused.get(name, 0)
-    return {key: value + tunnels.get(key, 0) for key, value in direct.items()}
+    requests = stats.get(f"cluster.{name}.upstream_rq_total", 0) + endings.refused.get(name, 0)
+    return _count_bytes(stats, name) | _count_endings(endings, name) | {"requests": requests}
 
 
 def _count_endings(endings: Endings, name: str) -> Json:

@@ -105,7 +105,7 @@ def _test_envoy() -> str:
 
 
 def _read_siblings(snapshot: Snapshot) -> Iterator[Reach]:
-    """Yield the pages of ready proxies, which may include this one. Proxies of 0.3.0 have none."""
+    """Yield the pages of ready proxies, which may include this one."""
     for address in list_agents(snapshot)[:MAX_SIBLINGS]:
         with suppress(RequestError):
             if page := _get(address, PAGE):

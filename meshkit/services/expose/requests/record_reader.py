@@ -122,9 +122,6 @@ def _read_pod(context: Context, place: Place, pod: str, keys: Collection[str], q
     try:
         found = proxy_status.read_page(context, place, pod, f"{PAGE}?{urlencode(query)}")
         page = parse_page(found, datacenter=place.datacenter, pod=pod, read_at=context.clock.monotonic())
-    except proxy_status.MissingPageError as error:
-        text = f"pod {pod} records no requests, because an earlier version of meshkit has installed it"
-        raise UnreachableError(text, "update the proxies: meshkit federate", scope=str(place)) from error
     except ValueError as error:
         raise UnreachableError(f"can't parse the recorded requests of pod {pod}", scope=str(place)) from error
     return replace(page, entries=[each for each in page.entries if each.key in keys and each.side == query["side"]])

@@ -19,10 +19,10 @@ DOWN = {"intentions": RequestError("refused")}
 NO_PRIMARY = {"dc=aks": StatusError("HTTP 500: No path to datacenter", 500)}
 RELEASED_WRITE = """
 import dataclasses, json, sys, time
-from meshkit.expose.pod.consul_values import decode, encode
+from meshkit.services.expose.pod.consul_values import decode, encode
 values = decode(json.loads(sys.argv[1]), "shop")
-values = dataclasses.replace(values, intentions=[("web", sys.argv[2])], roots="old", read_at=time.time())
-print(json.dumps(encode(values)))
+changed = dataclasses.replace(values, intentions=[("web", sys.argv[2])], read_at=time.time())
+print(json.dumps([values.intentions, encode(changed)]))
 """
 
 
@@ -79,7 +79,7 @@ class Secret:
             rival.poll()
         if change["metadata"]["resourceVersion"] != self.version:
             raise StatusError("conflict", 409)
-        self.data = change["data"]
+        self.data = {key: value for key, value in (self.data | change["data"]).items() if value is not None}
         self.version += 1
 
     def read(self):
@@ -193,23 +193,25 @@ def test_running_proxy_takes_no_permission_from_replica_whose_clock_is_ahead(con
     assert first.poll() == ("day 1", False)
 
 
-def test_released_proxy_reads_cache_and_can_only_deny(consul, secret, tmp_path):
-    release = released.extract("4a2324b73ee170df683548961c97a163fb22be78", tmp_path)
-    for action, written in (("deny", "allow"), ("allow", "deny")):
-        consul.action = action
+def test_released_and_new_proxies_share_cache(consul, secret, tmp_path):
+    release = released.extract(released.NEWEST, tmp_path)
+
+    def write_in_release(action):
+        intentions, data = json.loads(release.python(RELEASED_WRITE, json.dumps(secret.data), action))
+        secret.data |= data
+        return intentions
+
+    for _ in "without", "with the release's second copy":
         consul.errors = {}
-        running = Proxy()
-        running.poll()
-        secret.data |= json.loads(release.python(RELEASED_WRITE, json.dumps(secret.data), written))
+        Proxy().poll()
+        assert write_in_release("deny") == [["web", "allow"]]
         consul.errors = DOWN
-        for proxy in (Proxy(), running):
-            assert (proxy.poll(), proxy.state.get().view.roots) == (("day 1", False), "a.consul")
-        assert cached_values.has_equal_copies(secret.data)
+        assert Proxy().poll() == ("day 1", False)
 
 
 @pytest.mark.usefixtures("first")
-def test_new_proxy_starts_from_cache_of_released_proxies(consul, secret):
-    secret.data = {key: secret.data[key] for key in ("consul.json", "sha256")}
+def test_new_proxy_starts_from_cache_with_former_keys(consul, secret):
+    secret.data = {key.removeprefix("consistent-"): value for key, value in secret.data.items()}
     consul.errors = DOWN
     assert Proxy().poll() == ("day 1", True)
 

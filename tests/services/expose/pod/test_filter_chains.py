@@ -2,8 +2,6 @@
 
 import json
 
-import pytest
-
 from meshkit.services.expose.pod.envoy_parts import get_alpn
 from meshkit.services.expose.pod.envoy_serving import LOCAL, MESH, create_choices
 from meshkit.services.expose.pod.filter_chains import CLOSED, GAUGE, ChainKeeper, create_chain
@@ -47,9 +45,8 @@ def test_removed_listener_stays_until_its_last_chain_is_lost():
     assert write(keeper, lost=["db.5432.gke"]) == []
 
 
-@pytest.mark.parametrize(("name", "admits_siblings"), [("db", True), ("db_shop", False)])
-def test_only_exposures_have_chains_for_the_siblings_of_old_releases(name, admits_siblings):
-    export = {"key": f"{name}.80", "name": name, "port": 80, "protocol": "tcp", "host": ""}
+def test_proxy_serves_its_own_namespace_only_on_loopback():
+    export = {"key": "db.80", "name": "db", "port": 80, "protocol": "tcp", "host": ""}
     export["callers"] = {"own": "aks", "other": "eks"}
     config = {"identity": "own", "datacenter": "aks", "peers": {"own": {}}, "exports": [export]}
     choices = dict(create_choices(View(config, intentions=[("*", "allow")])))
@@ -57,5 +54,5 @@ def test_only_exposures_have_chains_for_the_siblings_of_old_releases(name, admit
     def admits(listener, caller):
         return get_alpn(export["key"], caller) in json.dumps(choices[listener].matcher)
 
-    assert (admits(MESH, "other"), admits(MESH, "own")) == (True, admits_siblings)
+    assert (admits(MESH, "other"), admits(MESH, "own")) == (True, False)
     assert (admits(LOCAL, "other"), admits(LOCAL, "own")) == (False, True)

@@ -17,7 +17,8 @@ def create_page(protocol, detail=""):
     found = {"state": "ready", "weight": 1, "rtt_s": 0.07, "detail": detail}
     stats = {f"cluster.to.web.80.eks.{name}": value for name, value in STATS.items()}
     assert all(re.search(traffic_counters.PATTERN, name) for name in stats)
-    return traffic_counters.create_page(view, {"exports": {}, "imports": {"web.80": {"eks": found}}}, stats, Endings())
+    status = {"exports": {}, "imports": {"web.80": {"eks": found}}, "avoided_pods": {}}
+    return traffic_counters.create_page(view, status, stats, Endings())
 
 
 @pytest.mark.parametrize(("protocol", "errors", "is_timed"), [("http", 1, True), ("grpc", 3, True), ("tcp", 0, False)])
@@ -44,6 +45,7 @@ def test_metrics_add_cut_connections_to_the_flow_of_their_caller():
     view = View({"datacenter": "eks", "imports": [port], "exports": [export]})
     found = {"state": "ready", "weight": 1, "rtt_s": 0.07, "detail": ""}
     endings = Endings(cut={"from.db.5432.aks": 2, "from.db.5432.eks": 3, "to.db.5432.eks": 4})
-    page = traffic_counters.create_page(view, {"exports": {}, "imports": {"db.5432": {"eks": found}}}, {}, endings)
+    status = {"exports": {}, "imports": {"db.5432": {"eks": found}}, "avoided_pods": {}}
+    page = traffic_counters.create_page(view, status, {}, endings)
     text = traffic_counters.format_metrics("eks", page)
     assert re.findall(r'resets_total{src_cluster="(\w+)".*} (\d+)', text) == [("eks", "7"), ("aks", "2")]
