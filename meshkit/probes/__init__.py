@@ -1,7 +1,7 @@
 """Measure connectivity and latency with probes, on any clusters.
 
     Probe (what, how often) --engine--> Sample (one observation)
-    Sample --summary--> Summary (one series in one window) --expect--> Verdict
+    Sample --probe_summary--> Summary (one series in one window) --expect--> Verdict
 
 ``mechanisms`` only measure, with the sockets of ``transport``. ``evaluation`` compares expectations with the summaries
 later. Only DNS answers are compared at once, because a summary stores only the last one.

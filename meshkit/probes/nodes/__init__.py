@@ -1,10 +1,8 @@
 """Plan probes from every node, and find the culprit in their results. The agents contain this package too.
 
-inventory     describes each node, and why it has no agent
-planning      chooses each node's peers and its rate of probes
-results       holds the summaries of one cluster
+node_plans    chooses each node's peers and its rate of probes
+node_results  describes each node, and holds the summaries of one cluster
 suspects      finds the few nodes, groups or paths that account for the lost probes
-groups        finds what failing nodes have in common
-diagnosis     turns both into a few values of ``fault``
+node_faults   finds what these nodes have in common, and turns them into a few faults
 node_report   adds figures and expectations for renderers
 """

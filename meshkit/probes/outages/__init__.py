@@ -1,6 +1,6 @@
 """Find outages in the results of scheduled probes.
 
-    probes --tracker, windows--> Episode (one series) --grouping--> Outage (one fault) --texts--> lines
+    probes --episode_detection--> Episode (one series) --outage_grouping--> Outage (one fault) --outage_texts--> lines
 
 Agents store episodes and evidence. They group their own for notifications, and commands group those of all clusters.
 """

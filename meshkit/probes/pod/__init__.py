@@ -2,7 +2,7 @@
 
     prober (child)   only the engine: no threads, no rendering, no disk access
        | samples, through a socket that never blocks it
-    daemon           windows, metrics, target status, storage, HTTP
+    agent_daemon     windows, metrics, target status, storage, HTTP
 
-``main`` has the commands: ``serve`` (the daemon), ``run`` (one request on stdin) and ``job`` (for a CronJob).
+``agent_commands`` has ``serve`` (the daemon), ``run`` (one request on stdin) and ``job`` (for a CronJob).
 """

@@ -4,7 +4,11 @@ getaddrinfo blocks without a deadline, so it runs in threads. Probes of one name
 that doesn't answer would use up all threads. The threads are daemon threads, so that Python can exit during a lookup.
 
 International names become ASCII as in curl and dig (UTS 46, nontransitional). Python's codec implements the older
-IDNA2003, which turns faß.de into fass.de, a different domain. The package idna is not in the agent's archive.
+IDNA2003, which turns faß.de into fass.de, a different domain.
+
+The package idna costs too much in an agent. Loading idna 3.20 from the archive blocks the probes' loop for 90 ms, and
+probes count as late after 50 ms. It also takes 11 MB in each process, a third of what the agent of a node requests, and
+58 KB of the archive. ``idna.encode`` refuses the underscores of names such as ``_a._tcp.例え.test``, which dig accepts.
 """
 
 from __future__ import annotations

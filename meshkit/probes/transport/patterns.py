@@ -1,7 +1,13 @@
 """Search text for a regular expression in linear time, as Go does.
 
-``re`` backtracks, so it needs minutes for ``.*error.*`` in a line of 1 MB. This module builds the states of a
-deterministic automaton while it reads the text. ``re`` still parses the expression, and tests characters and anchors.
+``re`` backtracks. For ``.*error.*``, it needs 0.8 s for a line of 40 KB without a match, and four times as long for
+twice the length. A check would exceed its limit of CPU time on a minified page, and have no result. This module reads a
+line of 1 MB in 0.03 s. The libraries with linear time, such as google-re2, are compiled extensions, which the agent
+can't import from its archive.
+
+This module builds the states of a deterministic automaton while it reads the text. ``re`` still parses the expression,
+and tests characters and anchors, so that both accept the same syntax. Python has that parser only in a private module.
+Expressions that need backtracking go to ``re``, within the limits of ``search_workers``.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ class MeshPlan(ProbePlan):
 def resolve_probes(context: Context, wanted: Sequence[ProbeSpec], seen: MeshView | None = None) -> MeshPlan:
     """Return the probes of all sources. Read the mesh's data from the clusters, unless ``seen`` contains it.
 
-    ``config.probes`` has already checked the specifications.
+    ``probes_file`` has already checked the specifications.
     """
     if not context.federation.datacenters:
         seen = MeshView()
