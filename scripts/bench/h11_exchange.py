@@ -13,7 +13,7 @@ import h11
 from meshkit.base.protocols.http1_parser import HEAD_LIMIT, Headers
 from meshkit.probes.mechanisms.http_request import HttpRequest
 from meshkit.probes.mechanisms.http_response import Body, HttpResponse
-from meshkit.probes.mechanisms.tcp_connections import ByteStream
+from meshkit.probes.mechanisms.probe_connections import ByteStream
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import Wait

@@ -14,7 +14,7 @@ import pytest
 from linux_only import needs_linux
 from meshkit.probes import reasons
 from meshkit.probes.engine import Engine
-from meshkit.probes.mechanisms import tcp_connections
+from meshkit.probes.mechanisms import probe_connections
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.sample import Sample
@@ -62,7 +62,7 @@ def test_missing_source_ports_are_no_ports(monkeypatch: pytest.MonkeyPatch) -> N
             made.setsockopt(socket.IPPROTO_IP, IP_LOCAL_PORT_RANGE, struct.pack("HH", taken, taken))
             return made
 
-        monkeypatch.setattr(tcp_connections, "_socket", SimpleNamespace(socket=narrow))
+        monkeypatch.setattr(probe_connections, "_socket", SimpleNamespace(socket=narrow))
         sample = observe(TcpTarget("127.0.0.1", port))
     assert (sample.reason, sample.rtt_s) == ("no_ports", None)
 

@@ -9,7 +9,7 @@ from time import monotonic
 from typing import Any
 
 from meshkit.probes.mechanisms.pattern_checks import compile_pattern
-from meshkit.probes.mechanisms.tcp_connections import ByteStream
+from meshkit.probes.mechanisms.probe_connections import ByteStream
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, ClassVar
 
-from meshkit.probes.mechanisms.tcp_connections import TcpStream, connect
+from meshkit.probes.mechanisms.probe_connections import TcpStream, connect
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import Steps, Wait

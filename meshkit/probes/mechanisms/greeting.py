@@ -17,7 +17,7 @@ from typing import Any
 
 from meshkit.base.protocols import protocol_catalog
 from meshkit.base.protocols.exchange_steps import Answer, Exchange, Hello, Inbox, Receive, Send
-from meshkit.probes.mechanisms.tcp_connections import ByteStream, TcpStream
+from meshkit.probes.mechanisms.probe_connections import ByteStream, TcpStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import WAIT_FOR_KEY, Expired, Loop, Steps, Wait

@@ -17,7 +17,7 @@ from meshkit.probes.mechanisms.http_checks import Hop, HttpCheck, check_https
 from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
 from meshkit.probes.mechanisms.http_request import PLACEHOLDER, REDIRECTS, HttpRequest, build_request
 from meshkit.probes.mechanisms.http_response import Body, HttpResponse
-from meshkit.probes.mechanisms.tcp_connections import check_proxy_login
+from meshkit.probes.mechanisms.probe_connections import check_proxy_login
 from meshkit.probes.mechanisms.tls import RBAC_DENIED
 from meshkit.probes.mechanisms.tls_connections import Peer, TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line

@@ -9,7 +9,7 @@ from meshkit.base.protocols.http1_parser import HEAD_LIMIT, merge_headers
 from meshkit.base.protocols.http2 import Call, CallError
 from meshkit.probes.mechanisms.http_request import HttpRequest
 from meshkit.probes.mechanisms.http_response import Body, HttpResponse
-from meshkit.probes.mechanisms.tcp_connections import ByteStream
+from meshkit.probes.mechanisms.probe_connections import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import ITEMS_PER_TURN, Wait, wait_for_next_turn

@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from meshkit.base.protocols.http1_parser import InvalidResponseError, ResponseParser
-from meshkit.probes.mechanisms import tcp_connections
+from meshkit.probes.mechanisms import probe_connections
 from meshkit.probes.mechanisms.http_request import HttpRequest, format_authority
 from meshkit.probes.mechanisms.http_response import Body, HttpResponse
-from meshkit.probes.mechanisms.tcp_connections import ByteStream, TcpStream
+from meshkit.probes.mechanisms.probe_connections import ByteStream, TcpStream
 from meshkit.probes.mechanisms.tls import check_alpn
 from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, open_stream
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
@@ -68,14 +68,15 @@ class HttpClient(NamedTuple):
         if proxy is None:
             direct = Peer(host, port, Route(route.ip, route.source))
             return (yield from open_stream(resources, record, direct, None)), request
-        fields = tcp_connections.create_proxy_fields(resources, record, route, proxy)
+        fields = probe_connections.create_proxy_fields(resources, record, route, proxy)
         has_own_host = request.authority != format_authority(request.secure, host, port)
-        if self.version != "1.1" or has_own_host or any(name != tcp_connections.LOGIN_HEADER for name, _ in fields):
-            tunnel = yield from tcp_connections.open_tunnel(resources, record, route, proxy, (host, port))
+        if self.version != "1.1" or has_own_host or any(name != probe_connections.LOGIN_HEADER for name, _ in fields):
+            tunnel = yield from probe_connections.open_tunnel(resources, record, route, proxy, (host, port))
             return TcpStream(tunnel), request
-        connection = yield from tcp_connections.connect_to_proxy(resources, record, route, proxy)
+        connection = yield from probe_connections.connect_to_proxy(resources, record, route, proxy)
         return TcpStream(connection), replace(
-            request.add_fields((*fields, tcp_connections.KEEP_ALIVE)), path=f"http://{request.authority}{request.path}"
+            request.add_fields((*fields, probe_connections.KEEP_ALIVE)),
+            path=f"http://{request.authority}{request.path}",
         )
 
 

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from meshkit.base.protocols import protocol_catalog
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.tcp_connections import TcpStream, connect
+from meshkit.probes.mechanisms.probe_connections import TcpStream, connect
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import Steps

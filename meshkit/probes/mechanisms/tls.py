@@ -22,7 +22,7 @@ from meshkit.base.protocols.exchange_steps import Step as ExchangeStep
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
 from meshkit.probes.mechanisms.greeting import run_exchange
-from meshkit.probes.mechanisms.tcp_connections import ByteStream, TcpStream, connect
+from meshkit.probes.mechanisms.probe_connections import ByteStream, TcpStream, connect
 from meshkit.probes.mechanisms.tls_connections import (
     HandshakeOptions,
     Peer,

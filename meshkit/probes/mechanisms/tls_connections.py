@@ -20,7 +20,7 @@ from time import monotonic
 from typing import Any, NamedTuple, NoReturn
 
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.tcp_connections import RECEIVE, ByteStream, TcpStream, connect
+from meshkit.probes.mechanisms.probe_connections import RECEIVE, ByteStream, TcpStream, connect
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference

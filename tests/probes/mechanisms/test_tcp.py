@@ -13,8 +13,8 @@ from threading import Thread
 import pytest
 
 from linux_only import needs_linux
+from meshkit.probes.mechanisms.probe_connections import RESENT_RTT_ERROR_S, connect
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.mechanisms.tcp_connections import RESENT_RTT_ERROR_S, connect
 from meshkit.probes.reasons import get_errno_reason
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_resources import ProbeResources
