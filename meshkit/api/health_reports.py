@@ -1,63 +1,41 @@
 """Read and evaluate the health of a federation or of plain clusters, for ``status`` and ``check``.
 
 Both commands read an observation, and pass it to the one evaluator in ``diagnosis.health``. ``check`` also sends test
-requests. ``status`` adds what is not a problem by itself: unfinished rotations, and the version of meshkit that has
-installed each agent and each namespace's proxies. It reads these versions at the same time as the observation.
-The deep check also traces all paths, which takes much longer.
+requests. ``status`` adds the unfinished rotations, which are not a problem by themselves. The deep check also traces
+all paths, which takes much longer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
-from functools import partial
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
-import meshkit
 from meshkit.api.operation_results import CheckReport
 from meshkit.base import denials
 from meshkit.base.errors import UsageError
-from meshkit.base.kubernetes import get_value
-from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.federation_state import FederationState, ProgramState
+from meshkit.base.model.federation_state import FederationState
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all, call_together
 from meshkit.clusters.session import AnySession
-from meshkit.clusters.wrappers import shared_reads
 from meshkit.diagnosis.health import health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.trace import issues
-from meshkit.mesh.consul import versions
 from meshkit.mesh.federation import state_directory
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control.agent_names import PROBE_RELEASE
-from meshkit.services.expose import proxy_config
-from meshkit.services.expose.pod import proxy_names
-from meshkit.services.expose.pod.proxy_names import PROXY
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice
 
-CALLS_PER_CLUSTER = 2
-FIRST_VERSION = "0.1.0"
-"""The version of proxies without an annotation."""
-
 
 def read_status(context: Context) -> FederationState:
-    """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
-    with shared_reads.shared(context.clock):
-        observation, programs = call_together(
-            partial(health_reader.read_federation, context), partial(read_program_versions, context, context.clusters)
-        )
+    """Return the evaluated state, with the unfinished rotations."""
+    observation = health_reader.read_federation(context)
     observation.require_permissions()
     state = evaluate(observation)
     return replace(
         state,
-        datacenters=tuple(replace(dc, programs=programs.get(dc.name, ())) for dc in state.datacenters),
         unfinished_rotations=state_directory.find_unfinished(context.state),
         old_root_until=state_directory.find_sidecar_deadline(context.state, state.seen_at),
-        is_gitops=context.federation.gitops,
     )
 
 
@@ -97,43 +75,3 @@ def check_deep(context: Context) -> CheckReport:
         # The names of the parts include the codes of skipped checks, which would read like findings.
         denials.require_none(("all that the checks need", reason) for _, reason in found.unavailable)
     return CheckReport(found.healthy, found.issues, deep=found)
-
-
-def read_program_versions(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple[ProgramState, ...]]:
-    """Return the programs by datacenter. Omit Deployments that are missing, or that the user can't read."""
-    calls: dict[tuple[str, str, str], Call] = {}
-    programs: dict[str, tuple[ProgramState, ...]] = {}
-    for dc in datacenters:
-        programs[dc.name] = ()
-        calls[dc.name, PROBE_RELEASE, dc.namespace] = partial(_read_agent, context, dc)
-        for place in proxy_config.find_places(context.federation.all_exposures, dc.name):
-            calls[dc.name, PROXY, place.namespace] = partial(_read_proxies, context, dc, place.namespace)
-    # Each simultaneous request needs its own TLS handshake, and the other reads of the status take longer anyway.
-    results, _ = call_all(calls, limit=min(MAX_CALLS, CALLS_PER_CLUSTER * len(programs)))
-    for (datacenter, _, _), program in results.items():
-        if program:
-            programs[datacenter] += (program,)
-    return programs
-
-
-def _read_agent(context: Context, dc: Datacenter) -> ProgramState | None:
-    """Return the agent's state. It has the version of its chart."""
-    found = context.kube[dc.name].get(Ref("Deployment", PROBE_RELEASE, dc.namespace))
-    if found is None:
-        return None
-    version = (get_value(found, "metadata.labels.chart") or "").removeprefix(f"{PROBE_RELEASE}-")
-    return _create_state("agent", namespace=dc.namespace, version=version)
-
-
-def _read_proxies(context: Context, dc: Datacenter, namespace: str) -> ProgramState | None:
-    found = context.kube[dc.name].get(Ref("Deployment", PROXY, namespace))
-    if found is None:
-        return None
-    version = (get_value(found, "metadata.annotations") or {}).get(proxy_names.VERSION, FIRST_VERSION)
-    return _create_state("proxies", namespace=namespace, version=version)
-
-
-def _create_state(kind: Literal["agent", "proxies"], *, namespace: str, version: str) -> ProgramState:
-    own = versions.parse_release(meshkit.__version__)
-    found = versions.parse_release(version) or own
-    return ProgramState(kind, namespace=namespace, version=version, is_older=found < own, is_newer=found > own)

@@ -46,6 +46,7 @@ def scrape(imports=None, *, view=None, config=None, has_envoy=True, is_withdrawn
         "reached_limits": [],
         "name_failures": {},
         "outcomes": {},
+        "failing_handshakes": [],
     }
     return format_metrics(
         health_pages.create_families(

@@ -24,7 +24,7 @@ from meshkit.base.model.federation_state import (
     Verdict,
 )
 from meshkit.base.model.problems import Problem
-from meshkit.diagnosis.health import exposure_checks, rollout_checks, schedule_checks
+from meshkit.diagnosis.health import exposure_checks, rollout_checks, schedule_checks, version_checks
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
@@ -35,6 +35,7 @@ from meshkit.mesh.checks.health_check import Check, create_result, fill_fix, get
 CHECKS: tuple[Check[Observation], ...] = (
     *FEDERATION_CHECKS,
     *access_checks.CHECKS,
+    *version_checks.CHECKS,
     *exposure_checks.CHECKS,
     *schedule_checks.CHECKS,
     *rollout_checks.CHECKS,

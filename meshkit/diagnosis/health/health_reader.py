@@ -1,8 +1,8 @@
 """Read everything that checks evaluate, all at the same time. Errors become part of the observation.
 
-That is the state of Consul, the exposures, the results of schedules and the releases. It also includes what mesh
-gateways have refused at their limits. ``observe`` leaves this out, because waits would then connect to each gateway
-pod every few seconds.
+That is the state of Consul, the exposures, the results of schedules, the releases and the versions of pods. It also
+includes what mesh gateways have refused at their limits. ``observe`` leaves this out, because waits would then connect
+to each gateway pod every few seconds.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from meshkit.clusters.session import AnySession
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.deploy import release_records
 from meshkit.deploy.release_records import Sighting
-from meshkit.diagnosis.health import path_results
+from meshkit.diagnosis.health import path_results, version_checks
 from meshkit.diagnosis.health.health_observation import Observation, Unreadable
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.collect import exposure_survey
@@ -95,14 +95,18 @@ class Workloads:
 def read_federation(context: Context, *, deep: bool = False) -> Observation:
     """Return the observation of a federation. ``deep`` also opens connections to the exposed applications."""
     with shared_reads.shared(context.clock):
-        state, refusals, exposed, workloads = call_together(
+        state, refusals, exposed, workloads, programs = call_together(
             partial(_read_state, context),
             partial(read_all_refusals, context),
             partial(exposure_survey.examine_exposures, context, deep=deep),
             partial(_read_all_workloads, context),
+            partial(version_checks.read_programs, context),
         )
-    datacenters = tuple(add_refusals(dc, refusals[dc.name]) for dc in state.datacenters)
-    return replace(combine(replace(state, datacenters=datacenters), workloads), exposed=exposed)
+    datacenters = tuple(
+        replace(add_refusals(dc, refusals[dc.name]), programs=programs.get(dc.name, ())) for dc in state.datacenters
+    )
+    state = replace(state, datacenters=datacenters, is_gitops=context.federation.gitops)
+    return replace(combine(state, workloads), exposed=exposed)
 
 
 def read_and_test(context: Context, *, deep: bool = False) -> Observation:

@@ -21,10 +21,10 @@ from meshkit.base.kubernetes import Manifest, get_name, get_value, is_ready
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
+from meshkit.mesh.consul.versions import parse_release
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader
-from meshkit.services.expose.pod import proxy_names
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, NO_APPLICATION, READY, SELECTOR, UNKNOWN
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, NO_APPLICATION, READY, SELECTOR, UNKNOWN, VERSION
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.status_page import REQUIRED_KEYS, AvoidedPod, DestinationStatus, ProxyStatus
 
@@ -35,14 +35,30 @@ Statuses = Mapping[Place, Mapping[str, ProxyStatus]]
 
 NEEDS_JWT = "destination jwt_authn_access_denied{Jwt_is_missing"
 
+OLDEST_VERSION = "0.4.0"
+"""The first release whose pods work together with new ones, and whose pages commands can read."""
+
+FIRST_VERSION = "0.1.0"
+"""The version of proxies without an annotation."""
+
 
 class SilentEnvoyError(UnreachableError):
     """A proxy's agent responds, but its Envoy doesn't."""
 
 
+def get_version(deployment: Manifest) -> str:
+    """Return the version of meshkit that has installed a Deployment of proxies."""
+    return str((get_value(deployment, "metadata.annotations") or {}).get(VERSION, FIRST_VERSION))
+
+
+def is_too_old(version: str) -> bool:
+    """Return whether a version of meshkit precedes ``OLDEST_VERSION``. A text that is no version doesn't."""
+    return () < parse_release(version) < parse_release(OLDEST_VERSION)
+
+
 def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
     """Return the ready pods of a namespace's proxies. ``ending`` adds those that still finish open requests."""
-    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=SELECTOR)
     return [
         pod["metadata"]["name"]
         for pod in pods
@@ -69,7 +85,8 @@ def read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
     """Return the status of a proxy, or raise UnreachableError."""
     page = read_page(context, place, pod, "/status")
     if not page.keys() >= REQUIRED_KEYS:
-        raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place))
+        text = f"the status of pod {pod} is incomplete, as in proxies before meshkit {OLDEST_VERSION}"
+        raise UnreachableError(text, "find the cause: meshkit check", scope=str(place))
     return cast("ProxyStatus", page)
 
 

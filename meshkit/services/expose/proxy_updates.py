@@ -31,6 +31,7 @@ from meshkit.services.expose.planning.exposure_objects import create_object, is_
 from meshkit.services.expose.planning.service_specs import is_headless
 from meshkit.services.expose.pod.proxy_names import CACHE, IMPORT_LABEL, MEMBER_LABEL, PROXY
 from meshkit.services.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE
+from meshkit.services.expose.proxy_status import OLDEST_VERSION, get_version, is_too_old
 
 TAKEN_BACK = "stays without meshkit's labels, because you have replaced the imported Service"
 RESTORED = "selects the pods of its release again"
@@ -149,9 +150,17 @@ def describe(context: Context, place: Place) -> list[Change]:
     return [
         plan_unused_service(place, manifest).describe()
         if (action, ref.kind) == ("delete", "Service")
-        else Change(action, f"{ref} in namespace {ref.namespace}", place.datacenter)
+        else Change(action, f"{ref} in namespace {ref.namespace}", place.datacenter, _find_risk(context, place, ref))
         for action, ref, manifest in compare(context, context.get_cluster(place.datacenter), place)
     ]
+
+
+def _find_risk(context: Context, place: Place, ref: Ref) -> str:
+    """Return a warning if changing an object replaces proxies that don't work together with new ones."""
+    found = context.kube[place.datacenter].get(ref) if ref.kind == "Deployment" else None
+    if found and is_too_old(get_version(found)):
+        return f"calls may fail meanwhile, because these proxies are older than meshkit {OLDEST_VERSION}"
+    return ""
 
 
 def _require_own(context: Context, place: Place, found: Mapping[Ref, Manifest]) -> None:

@@ -45,7 +45,7 @@ def test_metrics_add_cut_connections_to_the_flow_of_their_caller():
     view = View({"datacenter": "eks", "imports": [port], "exports": [export]})
     found = {"state": "ready", "weight": 1, "rtt_s": 0.07, "detail": ""}
     endings = Endings(cut={"from.db.5432.aks": 2, "from.db.5432.eks": 3, "to.db.5432.eks": 4})
-    status = {"exports": {}, "imports": {"db.5432": {"eks": found}}, "avoided_pods": {}}
+    status = {"exports": {}, "imports": {"db.5432": {"eks": found}}, "avoided_pods": {}, "open": {}}
     page = traffic_counters.create_page(view, status, {}, endings)
     text = traffic_counters.format_metrics("eks", page)
     assert re.findall(r'resets_total{src_cluster="(\w+)".*} (\d+)', text) == [("eks", "7"), ("aks", "2")]
