@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from meshkit.base.model.federation_state import ListedProblem
 from meshkit.diagnosis.trace.exposed.exposed_findings import NOT_ISOLATED
-from meshkit.services.expose.pod.health_pages import REASONS
 from meshkit.services.expose.pod.proxy_names import DRAINED, NO_PODS
+from meshkit.services.expose.pod.status_page import REASONS
 
 IN_TABLE = frozenset({NOT_ISOLATED, REASONS[DRAINED], REASONS[NO_PODS]})
 """The warnings that a column of the table already shows."""

@@ -23,21 +23,23 @@ from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.services.expose.pod import envoy_control, peer_routing, status_page, traffic_counters, withdrawal
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import (
-    DENIED,
-    DRAINED,
+    CONTROLLER_EXPOSURES,
     MEMORY,
     NO_APPLICATION,
-    NO_HOST,
-    NO_KEYS,
-    NO_PODS,
     READY,
     REFUSED,
-    UNKNOWN,
     UNREACHABLE,
 )
 from meshkit.services.expose.pod.proxy_view import Import, View
 from meshkit.services.expose.pod.recent_outcomes import Failures
-from meshkit.services.expose.pod.status_page import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
+from meshkit.services.expose.pod.status_page import (
+    REASONS,
+    AvoidedPod,
+    DestinationStatus,
+    Outcomes,
+    ProxyStatus,
+    is_failing,
+)
 
 
 def read_status(snapshot: Snapshot) -> ProxyStatus:
@@ -91,17 +93,6 @@ def describe_import(snapshot: Snapshot, port: Import) -> dict[str, DestinationSt
         for name, found in peer_routing.find_destinations(snapshot.applied.view, port, reports).items()
     }
 
-
-REASONS = {
-    NO_PODS: "application_no_pods",
-    DRAINED: "exposure_drained",
-    UNREACHABLE: "proxies_no_response",
-    DENIED: "exposure_denied",
-    UNKNOWN: "proxies_outdated",
-    NO_KEYS: "jwt_keys_missing",
-    NO_HOST: "application_unreachable",
-}
-"""The cause for each state of a serving datacenter."""
 
 NO_ENVOY = "proxies_envoy_silent"
 GAUGES = {
@@ -236,8 +227,6 @@ def _list_failing_tasks(status: ProxyStatus | None) -> Sequence[str]:
 FAILURES_PAGE = "/failures"
 SIBLING_S = 1.5
 """The timeout for one sibling, and the time after which no further one is asked. The mesh probe waits for 4 s."""
-CONTROLLERS = "meshkit-system/"
-"""The exposures between the controllers of exports, whose polls fail at each start."""
 
 
 class Row(TypedDict):
@@ -276,7 +265,7 @@ def create_failures_page(state: SharedState, query: Mapping[str, str]) -> Page:
 def describe_failures(snapshot: Snapshot) -> Report:
     """Return the report of this proxy alone."""
     view = snapshot.applied.view
-    ports = (each for each in view.imports if not each["exposure"].startswith(CONTROLLERS))
+    ports = (each for each in view.imports if not each["exposure"].startswith(CONTROLLER_EXPOSURES))
     rows = (
         _describe_failing_port(snapshot, each, found) for each in ports if (found := snapshot.failures.get(each["key"]))
     )

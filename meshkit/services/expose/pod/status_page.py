@@ -9,6 +9,18 @@ derives its metrics from the same page with the same functions, so that metrics 
 from typing import NotRequired, TypedDict
 
 from meshkit.services.expose.pod.hop_series import Series
+from meshkit.services.expose.pod.proxy_names import DENIED, DRAINED, NO_HOST, NO_KEYS, NO_PODS, UNKNOWN, UNREACHABLE
+
+REASONS = {
+    NO_PODS: "application_no_pods",
+    DRAINED: "exposure_drained",
+    UNREACHABLE: "proxies_no_response",
+    DENIED: "exposure_denied",
+    UNKNOWN: "proxies_outdated",
+    NO_KEYS: "jwt_keys_missing",
+    NO_HOST: "application_unreachable",
+}
+"""The cause for each state of a serving datacenter."""
 
 FAILING_SHARE = 0.2
 MIN_FAILURES = 3
