@@ -118,7 +118,7 @@ def test_terminating_namespace_is_reported_with_other_problems(other_machine: Me
     lab.apply(second, "leaving", held)
     lab.kubectl(second, "delete", "namespace", "leaving", "--wait=false")
     try:
-        said = get_refusal(other_machine, "--namespace", "leaving")
+        said = get_refusal(other_machine, "--consul-namespace", "leaving")
     finally:
         lab.kubectl(second, "-n", "leaving", "patch", "configmap", "held", "-p", '{"metadata":{"finalizers":null}}')
     assert re.search(f"{second}: .*namespace.* being deleted", said)

@@ -48,7 +48,7 @@ def test_no_form_of_trace_counts_against_address_in_mariadb(w):
         (f"redis://{name}:3306",): "broken",
     }
     assert {arguments: w.trace(*arguments)["verdict"] for arguments in verdicts} == verdicts
-    assert "warning: connecting every 10 s" in w.run(f"mysql://{name}", "--duration", "2s", "--yes").stderr
+    assert "warning: connecting every 10 s" in w.run(f"mysql://{name}", "--for", "2s", "--yes").stderr
     query = f"mariadb -u root -S /tmp/socket -NBe '{COUNTERS}'"
     interrupted, denied = map(int, real.run(w, pod, query)[1].split())
     assert interrupted == 0

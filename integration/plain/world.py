@@ -77,7 +77,7 @@ class World:
     def start_watch(self, *arguments, duration="10m"):
         command = [Path(sys.executable).with_name("meshkit"), "trace", f"{HERE}/{SPACE}/{self.source}", *arguments]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-        options = ["--watch", "--duration", duration, "--yes", "-o", "json"]
+        options = ["--watch", "--for", duration, "--yes", "-o", "json"]
         process = self.undo.enter_context(subprocess.Popen([*command, *options], env=self.lab.environment, **pipes))
         self.undo.callback(process.kill)
         assert any("the path works" in line for line in process.stderr)

@@ -35,11 +35,11 @@ def mesh(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederati
     ],
 )
 def test_namespace_option_selects_federation(meshkit: Callable[..., Any], arguments: tuple[str, ...], out: str) -> None:
-    missed = meshkit(*arguments, *CONTEXTS, "--namespace", "shop")
+    missed = meshkit(*arguments, *CONTEXTS, "--consul-namespace", "shop")
     assert missed.code != 0
     assert "found no federation in namespace shop" in missed.err
     assert "--consul-namespace" in missed.err
-    found = meshkit(*arguments, *CONTEXTS, "--namespace", "consul")
+    found = meshkit(*arguments, *CONTEXTS, "--consul-namespace", "consul")
     assert found.code == 0, found.err
     assert out in found.out
 
