@@ -7,13 +7,16 @@ import pytest
 import yaml
 
 from charts.rendering import CHARTS
+from fakes.proxies import report_error
 from linux_only import require_programs
+from meshkit.base.pod.log import StatusError
 from meshkit.base.pod.prometheus import format_metrics
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.services.expose.pod import health_pages
+from meshkit.services.expose.pod.agent_state import MissingObjectError
+from meshkit.services.expose.pod.proxy_agent import find_cause
 from meshkit.services.expose.pod.proxy_names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Avoidance, View
-from meshkit.services.expose.pod.status_page import MISSING
 
 CHART = CHARTS / "mesh-probe"
 RULES = (CHART / "files" / "exposure-rules.yaml").read_text()
@@ -53,6 +56,10 @@ def scrape(imports=None, *, view=None, config=None, has_envoy=True, is_withdrawn
             made, page | status if has_envoy else None, has_started=True, is_withdrawn=is_withdrawn
         )
     )
+
+
+def scrape_error(task, error):
+    return scrape(**report_error(task, str(error), find_cause(task, error)))
 
 
 CASES = {
@@ -101,9 +108,18 @@ CASES |= {
     "no primary": (scrape(view={"leaf": LEAF}, errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
     "no primary and no certificate": (scrape(errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
     "no Consul": (scrape(errors={"consul": "timed out"}), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
-    "no cache": (scrape(errors={"cache": f"Secret {MISSING}"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
-    "old token": (scrape(errors={"consul": "HTTP 403"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
-    "new account": (scrape(errors={"rules": "HTTP 401"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
+    "no cache": (
+        scrape_error("cache", MissingObjectError("Secret", "cache")),
+        ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"],
+    ),
+    "old token": (
+        scrape_error("consul", StatusError("refused", 403)),
+        ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"],
+    ),
+    "new account": (
+        scrape_error("rules", StatusError("refused", 401)),
+        ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"],
+    ),
 }
 
 

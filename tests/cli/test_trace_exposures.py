@@ -10,7 +10,7 @@ from cli.test_support_bundle import read_archive
 from cli.test_trace_short_forms import write_kubeconfig
 from fakes import cases_between, changes, evidence
 from fakes.cases import HEAVY
-from fakes.proxies import FakeProxies
+from fakes.proxies import FakeProxies, report_error
 from meshkit.api.traces import federated_traces, path_resolution, tracers
 from meshkit.api.traces.trace_paths import SidecarPath
 from meshkit.base.errors import UnreachableError
@@ -32,7 +32,6 @@ from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
-from meshkit.services.expose.pod.status_page import MISSING
 
 PATH, POD = "aks/web eks/shop/api", "10.0.0.9:8080"
 CALLER, SERVER = get_identity(Place("aks", "web")), get_identity(Place("eks", "shop"))
@@ -221,11 +220,13 @@ def test_lost_node_explains_request_without_result(shop, monkeypatch):
 
 def test_problems_of_proxies_degrade_working_path(shop):
     for code, status in {
-        "proxies_token_rejected": {"errors": {"consul": "HTTP 403 for /v1/connect/intentions/match"}},
+        "proxies_token_rejected": report_error(
+            "consul", "HTTP 403 for /v1/connect/intentions/match", "proxies_token_rejected"
+        ),
         "proxies_consul_failed": {"errors": {"consul": "timed out"}},
         "proxies_task_failed": {"errors": {"endpoints": "timed out"}},
-        "proxies_account_rejected": {"errors": {"endpoints": "HTTP 403 for /apis"}},
-        "proxies_object_missing": {"errors": {"cache": f"Secret {CACHE} {MISSING}"}},
+        "proxies_account_rejected": report_error("endpoints", "HTTP 403 for /apis", "proxies_account_rejected"),
+        "proxies_object_missing": report_error("cache", f"Secret {CACHE} is missing", "proxies_object_missing"),
         "proxies_config_rejected": {"unapplied": ["listeners"]},
         "proxies_outdated": {"config": "old"},
         "proxies_certificate_expired": {"certificate_expires": "2000-01-01T00:00:00Z"},
@@ -238,7 +239,8 @@ def test_lost_primary_is_named_with_time_left_and_expiry_breaks_only_other_paths
     shop.run("expose delete api --yes")
     shop.run(f"{EXPOSE} --to eks/shop")
     end = shop.eks.clock() + timedelta(hours=30, minutes=30)
-    shop.status = {"errors": {"consul": "HTTP 500: CA is uninitialized"}, "certificate_expires": end.isoformat()}
+    shop.status = report_error("consul", "HTTP 500: CA is uninitialized", "proxies_cannot_renew")
+    shop.status["certificate_expires"] = end.isoformat()
     assert shop.trace("eks/shop eks/shop/api") == ("degraded", "proxies_cannot_renew")
     for words in ("eks can't sign certificates until the primary aks returns", "fail in 30 h", "CA is uninitialized"):
         assert words in shop.cause["evidence"]
@@ -287,7 +289,7 @@ def test_federate_adds_cache_and_rights_and_keeps_cached_data(shop, world):
 
 def test_token_explains_failure_only_if_no_proxy_is_ready(shop, monkeypatch):
     shop.answer("source failed")
-    shop.status = {"errors": {"consul": "HTTP 403 for /v1/connect/intentions/match"}}
+    shop.status = report_error("consul", "HTTP 403 for /v1/connect/intentions/match", "proxies_token_rejected")
     assert shop.trace(code=1) == ("unknown", None)
     parse = namespace_proxies.parse_pod
     monkeypatch.setattr(namespace_proxies, "parse_pod", lambda pod: replace(parse(pod), ready=False))

@@ -17,6 +17,11 @@ from meshkit.services.expose.pod.proxy_names import (
 from meshkit.services.expose.pod.status_page import DestinationStatus
 
 
+def report_error(task, text, cause):
+    """Return the fields of /status for a failing task."""
+    return {"errors": {task: text}, "error_causes": {task: cause}}
+
+
 class FakeProxies:
     """The proxies of a fake federation, whose clusters get the Service shop/backend and the namespace web.
 
@@ -101,6 +106,7 @@ class FakeProxies:
             "rules": rules["version"],
             "unapplied": [],
             "errors": {},
+            "error_causes": {},
             "certificate_expires": "2100-01-01T00:00:00Z",
             "trust": self._describe_trust(here, namespace),
             "open": {},

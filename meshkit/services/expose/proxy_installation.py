@@ -186,7 +186,7 @@ def _wait(context: Context, place: Place) -> None:
             return f"pod {old[0]} has not applied its configuration yet"
         for pod, page in pages.items():  # the cache makes a pod ready without Consul
             error = page["errors"].get("consul")
-            if error and status_page.classify_error("consul", error) != status_page.CANNOT_SIGN:
+            if error and status_page.get_error_cause(page, "consul") != status_page.CANNOT_SIGN:
                 return f"pod {pod} can't read from Consul: {error}"
         return ""
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypedDict, Unpack
 
+from meshkit.base.pod.log import ProgramError
 from meshkit.services.expose.pod.cached_values import ConsulValues
 from meshkit.services.expose.pod.envoy_lines import Endings
 from meshkit.services.expose.pod.hop_series import Series
@@ -20,6 +21,13 @@ from meshkit.services.expose.pod.proxy_view import Address, Avoidance, Import, V
 from meshkit.services.expose.pod.recent_outcomes import Failures
 from meshkit.services.expose.pod.record_format import Sampling
 from meshkit.services.expose.pod.status_page import Outcomes
+
+
+class MissingObjectError(ProgramError):
+    """One of the proxies' own Kubernetes objects is missing or damaged."""
+
+    def __init__(self, kind: str, name: str) -> None:
+        super().__init__(f"{kind} {name} is missing or damaged")
 
 
 @dataclass(frozen=True)
@@ -49,7 +57,8 @@ class Snapshot:
     peers: Mapping[str, PeerReport] = field(default_factory=dict)
     """The latest report of each peer of the applied view, by identity."""
     errors: Mapping[str, str] = field(default_factory=dict)
-    """The current error of each task."""
+    error_causes: Mapping[str, str] = field(default_factory=dict)
+    """The current error of each task, and the code of its cause."""
     has_started: bool = False
     is_ending: bool = False
     versions: Mapping[str, str] = field(default_factory=dict)
@@ -180,13 +189,14 @@ class SharedState:
             peers = {identity: self._snapshot.peers.get(identity, PeerReport()) for identity in applied.view.peers}
             self._snapshot = replace(self._snapshot, applied=applied, peers=peers)
 
-    def set_error(self, task: str, error: str) -> None:
-        """Store a task's error, or remove it if ``error`` is empty."""
+    def set_error(self, task: str, error: str, cause: str = "") -> None:
+        """Store a task's error with its cause, or remove them if ``error`` is empty."""
         with self._lock:
             errors = {**self._snapshot.errors, task: error}
+            causes = {**self._snapshot.error_causes, task: cause}
             if not error:
-                del errors[task]
-            self._snapshot = replace(self._snapshot, errors=errors)
+                del errors[task], causes[task]
+            self._snapshot = replace(self._snapshot, errors=errors, error_causes=causes)
 
     def set_started(self) -> None:
         """Store that the proxy has started. Nothing reverts that."""

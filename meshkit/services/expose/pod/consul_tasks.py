@@ -22,12 +22,11 @@ from http import HTTPStatus
 from meshkit.base.pod import pod_http, pod_kubernetes
 from meshkit.base.pod.log import ProgramError, StatusError
 from meshkit.base.pod.pod_consul import ConsulClient, ConsulConnection, Credentials
-from meshkit.services.expose.pod import cached_values, status_page
-from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod import cached_values
+from meshkit.services.expose.pod.agent_state import MissingObjectError, SharedState
 from meshkit.services.expose.pod.cached_values import EMPTY, ConsulValues, Intentions, Leaf, choose_leaf, restrict
 from meshkit.services.expose.pod.proxy_names import CACHE, MESH_PORT, PROXY, REVOKED_ROOTS_KEY
 from meshkit.services.expose.pod.proxy_view import Json, View
-from meshkit.services.expose.pod.status_page import MISSING
 
 
 def _connect(view: View, timeout_s: float = pod_http.TIMEOUT_S) -> ConsulConnection:
@@ -44,9 +43,21 @@ REPLAYING = "Not ready to serve consistent reads"
 PRIMARY_TIMEOUT_S = 10.0
 """A server reports its replay after 7 s (rpc_hold_timeout)."""
 
+SIGNING_REASONS = ("CA is uninitialized", "CA has not finished initializing", "primary-dc-down")
+"""Parts of the errors of a secondary's servers that have not reached the primary. Consul has no codes for them."""
+
+
+class NoAuthorityError(ProgramError):
+    """Consul lists no root CA."""
+
 
 class UnconfirmedError(ProgramError):
     """The primary is unreachable, or refuses the request."""
+
+
+def is_signing_failure(error: Exception) -> bool:
+    """Return whether an error shows that the datacenter can't sign certificates."""
+    return isinstance(error, NoAuthorityError) or any(reason in str(error) for reason in SIGNING_REASONS)
 
 
 def _request_intentions(api: ConsulConnection, identity: str, datacenter: str = "") -> Intentions:
@@ -140,7 +151,7 @@ class ConsulReader:
         )
         self._has_intentions = True
         if not roots:
-            raise ProgramError(status_page.NO_CA)
+            raise NoAuthorityError("the datacenter has no mesh CA yet")
         return unconfirmed
 
     def _read_intentions(self, api: ConsulConnection, trust_domain: str, began: float) -> tuple[Intentions, float, str]:
@@ -179,7 +190,7 @@ class ConsulReader:
         try:
             found = api.request("GET", f"/v1/agent/connect/ca/leaf/{identity}")
         except StatusError as error:
-            if status_page.classify_error("consul", str(error)) == status_page.CANNOT_SIGN:
+            if is_signing_failure(error):
                 self._refusal = str(error)
                 self._refused_until = time.monotonic() + REFUSAL_S
             raise
@@ -230,7 +241,7 @@ def _read_roots(api: ConsulConnection, revoked: Collection[str]) -> tuple[str, l
     try:
         found = api.request("GET", ROOTS)
     except StatusError as error:
-        if status_page.classify_error("consul", str(error)) == status_page.CANNOT_SIGN:
+        if is_signing_failure(error):
             return "", []
         raise
     return found["TrustDomain"], [
@@ -276,7 +287,7 @@ class CacheUpdater:
         path = api.get_path("api/v1", f"secrets/{CACHE}")
         secret = api.find(path)
         if secret is None:
-            raise ProgramError(f"Secret {CACHE} {MISSING}")
+            raise MissingObjectError("Secret", CACHE)
         stored = cached_values.decode(secret.get("data") or {}, identity)
         is_fresh = own is not None and 0 <= time.time() - own.read_at < FRESH_S
         if stored and is_fresh and stored.read_at > time.time() + MAX_SKEW_S:
@@ -322,7 +333,7 @@ class Registrar:
             return
         address = service.get("clusterIP", "None")
         if address == "None":
-            raise ProgramError(f"Service {PROXY} {MISSING}")
+            raise MissingObjectError("Service", PROXY)
         try:
             with closing(_connect(view)) as api:
                 _register(api, view.config["identity"], address)

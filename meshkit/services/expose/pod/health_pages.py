@@ -53,6 +53,7 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
         "rules": view.rules.get("version", -1),
         "unapplied": envoy_control.find_unapplied(snapshot.versions),
         "errors": dict(snapshot.errors),
+        "error_causes": dict(snapshot.error_causes),
         "certificate_expires": view.leaf.get("ValidBefore", ""),
         "trust": {"roots": list(view.root_ids), "issuer": view.issuer},
         "exports": {each["key"]: view.get_state(each) for each in view.exports},
@@ -197,7 +198,7 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
     for task in _list_failing_tasks(status):
         yield "meshkit_proxy_task_failing", (("task", task),), 1
     if status:
-        for reason in sorted({status_page.classify_error(task, text) for task, text in status["errors"].items()}):
+        for reason in sorted({status_page.get_error_cause(status, task) for task in status["errors"]}):
             yield "meshkit_proxy_problem", (("reason", reason),), 1
         for limit in status["reached_limits"]:
             yield "meshkit_proxy_limit_reached", (("limit", limit),), 1

@@ -21,7 +21,7 @@ from functools import partial
 from http import HTTPStatus
 
 from meshkit.base.pod import prometheus
-from meshkit.base.pod.log import RequestError, log_event
+from meshkit.base.pod.log import RequestError, StatusError, log_event
 from meshkit.base.pod.pod_server import Handler, Page, Server, create_json_page, create_text_page
 from meshkit.base.pod.pod_tasks import Task, Work, count_failures
 from meshkit.services.expose.pod import (
@@ -34,13 +34,14 @@ from meshkit.services.expose.pod import (
     hop_tester,
     record_format,
     self_tests,
+    status_page,
     traffic_counters,
     view_readers,
     withdrawal,
 )
-from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
+from meshkit.services.expose.pod.agent_state import MissingObjectError, SharedState, Snapshot
 from meshkit.services.expose.pod.configurator import Configurator
-from meshkit.services.expose.pod.consul_tasks import CacheUpdater, ConsulReader, Registrar
+from meshkit.services.expose.pod.consul_tasks import CacheUpdater, ConsulReader, Registrar, is_signing_failure
 from meshkit.services.expose.pod.counter_reader import CounterReader
 from meshkit.services.expose.pod.direct_tests import send_request
 from meshkit.services.expose.pod.failing_pods import PodComparer
@@ -88,10 +89,23 @@ class ProxyTask(Task):
             return pause_s
         return RETRY_S if self.failure else SHORT_PAUSE_S
 
-    def publish(self, _error: Exception | None, /) -> None:
+    def publish(self, error: Exception | None, /) -> None:
         """Store or remove the task's error."""
         if self.failure != self._state.get().errors.get(self.name, ""):
-            self._state.set_error(self.name, self.failure)
+            self._state.set_error(self.name, self.failure, find_cause(self.name, error) if error else "")
+
+
+def find_cause(task: str, error: Exception) -> str:
+    """Return the code of the cause for a task's error."""
+    if isinstance(error, MissingObjectError):
+        return status_page.OBJECT_MISSING
+    status = error.status if isinstance(error, StatusError) else None
+    if task not in status_page.CONSUL_TASKS:
+        is_rejected = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+        return status_page.ACCOUNT_REJECTED if is_rejected else status_page.TASK_FAILED
+    if is_signing_failure(error):
+        return status_page.CANNOT_SIGN
+    return status_page.TOKEN_REJECTED if status == HTTPStatus.FORBIDDEN else status_page.CONSUL_FAILED
 
 
 class Agent:

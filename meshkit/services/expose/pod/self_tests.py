@@ -21,7 +21,7 @@ from typing import NamedTuple
 from meshkit.base.protocols import conversations, protocol_catalog
 from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.services.expose.pod.agent_state import SharedState
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY, REFUSED
 from meshkit.services.expose.pod.proxy_view import Address, Export, Import, View
 
 PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
@@ -174,6 +174,8 @@ def _test_name(port: Import) -> str:
 def _connect(address: Address, *, may_greet: bool) -> str:
     try:
         connection = socket.create_connection(address, TIMEOUT_S)
+    except ConnectionRefusedError:
+        return REFUSED
     except OSError as error:
         return error.strerror or str(error)
     if may_greet:  # the result must not wait for a greeting that may never come

@@ -112,7 +112,8 @@ class ProxyStatus(TypedDict):
     failing_handshakes: list[str]
     """The datacenters on whose path one of several gateways or proxies fails."""
     trust: NotRequired[Trust]
-    """Proxies of 0.4.0 lack this key."""
+    error_causes: NotRequired[dict[str, str]]
+    """The code of each error's cause, by task. Proxies of 0.4.0 lack this key and ``trust``."""
 
 
 REQUIRED_KEYS = ProxyStatus.__required_keys__
@@ -129,23 +130,11 @@ CONSUL_FAILED = "proxies_consul_failed"
 OBJECT_MISSING = "proxies_object_missing"
 ACCOUNT_REJECTED = "proxies_account_rejected"
 TASK_FAILED = "proxies_task_failed"
-
-MISSING = "is missing or damaged"
-"""The end of the error about one of the proxies' own objects."""
-
-NO_CA = "the datacenter has no mesh CA yet"
-SIGNING_REASONS = (NO_CA, "CA is uninitialized", "CA has not finished initializing", "primary-dc-down")
-"""Parts of the errors of a secondary's servers that have not reached the primary. Consul has no codes for them."""
+"""The causes of the errors of the agent's tasks."""
 
 CONSUL_TASKS = ("consul", "registration")
 
 
-def classify_error(task: str, text: str) -> str:
-    """Return the code of the cause for a task's error."""
-    if text.endswith(MISSING):
-        return OBJECT_MISSING
-    if task in CONSUL_TASKS:
-        if any(reason in text for reason in SIGNING_REASONS):
-            return CANNOT_SIGN
-        return TOKEN_REJECTED if text.startswith("HTTP 403") else CONSUL_FAILED
-    return ACCOUNT_REJECTED if "HTTP 401" in text or "HTTP 403" in text else TASK_FAILED
+def get_error_cause(status: ProxyStatus, task: str) -> str:
+    """Return the code of the cause for a task's error. Without a reported one, only the task tells it."""
+    return status.get("error_causes", {}).get(task, CONSUL_FAILED if task in CONSUL_TASKS else TASK_FAILED)

@@ -18,7 +18,7 @@ from urllib.request import getproxies, proxy_bypass
 from meshkit.base.pod import pod_http, pod_kubernetes
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_tasks import Task
-from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.agent_state import MissingObjectError, SharedState
 from meshkit.services.expose.pod.peer_routing import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.services.expose.pod.proxy_names import (
     IMPORT_LABEL,
@@ -30,7 +30,6 @@ from meshkit.services.expose.pod.proxy_names import (
     SHARED_VARIABLE,
 )
 from meshkit.services.expose.pod.proxy_view import Json, trim_slice
-from meshkit.services.expose.pod.status_page import MISSING
 
 SERVICES_S = 5.0
 OBJECTS_S = 30.0
@@ -61,7 +60,7 @@ def watch_data(kind: str, name: str, *keys: str) -> Iterator[Json]:
     for found in watch("api/v1", f"{kind.lower()}s", fieldSelector=f"metadata.name={name}"):
         data = found[0].get("data") if found else None
         if not data or not all(data.get(key) for key in keys):
-            raise ProgramError(f"{kind} {name} {MISSING}")
+            raise MissingObjectError(kind, name)
         yield data
 
 
@@ -107,9 +106,9 @@ class ObjectChecker:
         if time.monotonic() < self._due:
             return
         if not _has_object("api/v1", "configmaps", PROGRAM_MAP):
-            raise ProgramError(f"ConfigMap {PROGRAM_MAP} {MISSING}")
+            raise MissingObjectError("ConfigMap", PROGRAM_MAP)
         if not _has_object("apis/networking.k8s.io/v1", "networkpolicies", PROXY):
-            raise ProgramError(f"NetworkPolicy {PROXY} {MISSING}")
+            raise MissingObjectError("NetworkPolicy", PROXY)
         self._due = time.monotonic() + OBJECTS_S
 
 

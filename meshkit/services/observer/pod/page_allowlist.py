@@ -33,7 +33,7 @@ TEAM_USER = re.compile(f"system:serviceaccount:([^:]+):{TEAM}")
 COMMON_FIELDS = frozenset(
     {
         *("imports", "exports", "name_failures", "errors", "unapplied", "limits", "reached_limits"),
-        *("silent_pods", "detours", "failing_handshakes", "entrance_tests"),
+        *("silent_pods", "detours", "failing_handshakes", "entrance_tests", "error_causes"),
     }
 )
 """The lists and mappings that describe a proxy and its ports, and no traffic. All teams get them whole."""

@@ -102,7 +102,7 @@ class Proxy(Agent):
         return view.leaf.get("CertPEM"), view.is_allowed("web")
 
     def list_causes(self):
-        return [status_page.classify_error(*each) for each in self.state.get().errors.items()]
+        return list(self.state.get().error_causes.values())
 
 
 @pytest.fixture(autouse=True)

@@ -30,8 +30,9 @@ def fail():
 def test_state_has_error_until_task_works(agent):
     ProxyTask(agent.state, "dns", fail).run_once()
     assert agent.state.get().errors == {"dns": "HTTP 403"}
+    assert agent.state.get().error_causes == {"dns": "proxies_task_failed"}  # the text decides nothing
     ProxyTask(agent.state, "dns", lambda: None).run_once()
-    assert agent.state.get().errors == {}
+    assert agent.state.get().errors == agent.state.get().error_causes == {}
 
 
 @pytest.mark.parametrize(("is_complete", "longest_s"), [(False, RETRY_S), (True, POLL_S + RETRY_S)])

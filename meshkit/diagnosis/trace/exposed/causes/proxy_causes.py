@@ -121,8 +121,7 @@ def _is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
 )
 def _detect_unsigned(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
-        errors = (error for page in side.pages.values() for error in page["errors"].items())
-        reasons = [text for task, text in errors if status_page.classify_error(task, text) == status_page.CANNOT_SIGN]
+        reasons = list(_select_errors(side, status_page.CANNOT_SIGN).values())
         if not reasons:
             continue
         name = side.place.datacenter
@@ -178,12 +177,21 @@ OPTIONAL_TASKS = frozenset(
 STATE = Causes[ExposedEvidence]("source sidecar")
 
 
+def _select_errors(side: Proxies, code: str) -> dict[str, str]:
+    """Return the errors with one cause, by task."""
+    return {
+        task: text
+        for page in side.pages.values()
+        for task, text in page["errors"].items()
+        if status_page.get_error_cause(page, task) == code
+    }
+
+
 def _find_errors(evidence: ExposedEvidence, code: str) -> Problems:
     """Yield the agents' errors with one cause. They break a path only if they keep all proxies from starting."""
     for side, hop in evidence.sides:
-        errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
-        for task, text in sorted(errors.items()):
-            if status_page.classify_error(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
+        for task, text in sorted(_select_errors(side, code).items()):
+            if task != "jwt" or evidence.path.exposure.jwt:
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 rest = f"; {_describe_time_left(side)}" if task == "consul" and side.ready else ""
                 yield Problem(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
