@@ -18,6 +18,8 @@ Manifest = dict[str, Any]
 
 REVISION_LABEL = "meshkit-revision"
 DESCRIPTION_LABEL = "meshkit-description"
+ZONE_LABEL = "topology.kubernetes.io/zone"
+REGION_LABEL = "topology.kubernetes.io/region"
 MAX_LABEL = 63
 """Maximum length of a label's value."""
 
@@ -30,6 +32,11 @@ COMMAND_REASON = "MeshkitCommand"
 def kubectl(context: str, namespace: str = "") -> str:
     """Return the start of a kubectl command for a hint."""
     return f"kubectl --context {shlex.quote(context)}" + (f" -n {namespace}" if namespace else "")
+
+
+def format_helm(context: str, namespace: str) -> str:
+    """Return the start of a Helm command for a hint."""
+    return f"helm --kube-context {shlex.quote(context)} -n {namespace}"
 
 
 def parse_version(version: str) -> tuple[int, int] | None:

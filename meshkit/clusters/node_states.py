@@ -19,13 +19,12 @@ from datetime import datetime
 from functools import partial
 
 from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.base.kubernetes import get_condition, get_labels, get_name, get_value, is_ready
+from meshkit.base.kubernetes import ZONE_LABEL, get_condition, get_labels, get_name, get_value, is_ready
 from meshkit.base.model.federation_state import LostNode, merge_lost_nodes
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.backends.clock import Clock
 from meshkit.clusters.concurrent_calls import call_all
 
-ZONE_LABEL = "topology.kubernetes.io/zone"
 LEASE_NAMESPACE = "kube-node-lease"
 
 STALE_S = 15.0

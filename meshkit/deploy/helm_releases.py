@@ -13,7 +13,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.events import Note, Progress
-from meshkit.base.kubernetes import get_release_description
+from meshkit.base.kubernetes import format_helm, get_release_description
 from meshkit.base.model.changes import Change, Deletion
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.client_protocols import HelmRelease
@@ -103,7 +103,7 @@ def require_own(session: AnySession, cluster: Cluster, wanted: ReleaseSpec) -> N
     if not is_packaged(wanted.chart):
         return
     if other := _find_other_chart(session, cluster, wanted.name, wanted.chart.name):
-        show = f"helm --kube-context {shlex.quote(cluster.context)} -n {cluster.namespace} status {wanted.name}"
+        show = f"{format_helm(cluster.context, cluster.namespace)} status {wanted.name}"
         raise MeshkitError(
             f"Helm release {wanted.name} in namespace {cluster.namespace} already exists with another chart, {other}",
             hint=f"choose another namespace, or uninstall the release if you don't need it. To inspect it, run: {show}",

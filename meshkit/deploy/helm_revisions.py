@@ -17,7 +17,6 @@ import gzip
 import io
 import json
 import os
-import shlex
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -26,7 +25,14 @@ from functools import cached_property
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files.inputs import MIB
-from meshkit.base.kubernetes import create_release_labels, get_release_description, get_value, kubectl, secret_text
+from meshkit.base.kubernetes import (
+    create_release_labels,
+    format_helm,
+    get_release_description,
+    get_value,
+    kubectl,
+    secret_text,
+)
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref, ReleaseName
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import release_records, rendered_objects
@@ -241,7 +247,7 @@ class Site:
     def find_goal(self) -> int:
         """Return the revision to which a rollback returns, or 0 if the rollout has installed the release.
 
-        Commit 011abee6 copied ``before`` from any unfinished entry, even if later revisions had worked.
+        In older records, ``before`` can come from any unfinished entry, even if later revisions had worked.
         """
         last = self.record.last
         if last.action != "deploy" or not (last.before or self.record.has_failed_install):
@@ -261,7 +267,7 @@ class Site:
     def history_command(self) -> str:
         """Return the command that lists the revisions, for a hint."""
         context, namespace, name = self.release
-        return f"helm --kube-context {shlex.quote(context)} -n {namespace} history {name}"
+        return f"{format_helm(context, namespace)} history {name}"
 
     @property
     def is_overwritten(self) -> bool:
@@ -303,8 +309,7 @@ class Site:
             raise MeshkitError(
                 f"another program is changing Helm release {name} (status {current.status})",
                 "wait until that program ends. If it was interrupted, recover the release: "
-                f"helm --kube-context {shlex.quote(self.cluster.context)} -n {self.cluster.namespace} "
-                f"rollback {name} {self.deployed}",
+                f"{format_helm(self.cluster.context, self.cluster.namespace)} rollback {name} {self.deployed}",
                 scope=self.cluster.name,
             )
 

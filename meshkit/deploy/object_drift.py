@@ -25,6 +25,7 @@ from meshkit.base.model.changes import Deletion
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.protected_objects import KEEP_ANNOTATION
 from meshkit.clusters.session import Session
 from meshkit.deploy import object_differences, readiness, release_losses, rendered_objects, routed_services
 from meshkit.deploy.helm_revisions import Site
@@ -82,7 +83,7 @@ def _is_among(manager: str, names: Collection[str]) -> bool:
 KEPT = re.compile(r"kubectl\.kubernetes\.io/.*|kubernetes\.io/change-cause|status|finalizers")
 TEMPORARY = ("Job", "Pod")
 PROTECTIONS = (
-    ("metadata", "annotations", release_losses.POLICY, "keep"),
+    ("metadata", "annotations", KEEP_ANNOTATION, "keep"),
     ("spec", "persistentVolumeReclaimPolicy", "Retain"),
     ("spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted", "Retain"),
     ("spec", "persistentVolumeClaimRetentionPolicy", "whenScaled", "Retain"),

@@ -11,6 +11,9 @@ from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.deploy import rendered_objects, routed_services
 from meshkit.deploy.routed_services import Routes
 
+REFUSAL = "refusing to delete"
+"""Starts the error about missing objects. Only its text gets through Helm to the caller."""
+
 
 def get_program(routes: Routes, required: Collection[str] = ()) -> Sequence[str]:
     """Return the command, which is empty without work. ``required`` has titles such as ``secret/db``."""
@@ -26,7 +29,7 @@ def render(content: bytes, routes: Routes, required: Collection[str]) -> bytes:
     objects = rendered_objects.parse(content) if required else []
     titles = {rendered_objects.get_title(each) for each in objects if not rendered_objects.is_hook(each)}
     if missing := sorted({*required} - titles):
-        raise MeshkitError(f"refusing to delete {', '.join(missing)}, which the plan did not name")
+        raise MeshkitError(f"{REFUSAL} {', '.join(missing)}, which the plan did not name")
     if not routes:
         return content
     documents: list[bytes] = []

@@ -294,6 +294,4 @@ def run_check(session: Session[PlainCluster], cluster: PlainCluster, check: Chec
         session.wait(release_outcomes.TASK, cluster.name, pending, timeout_s=min(CHECK_TIMEOUT_S, session.timeout_s))
     except DeadlineError as error:
         hint = "correct the release, or its checks in app.yaml"
-        raise MeshkitError(
-            f"the check of {check.path} failed: {error.text.partition(': ')[2]}", hint, scope=cluster.name
-        ) from None
+        raise MeshkitError(f"the check of {check.path} failed: {error.reason}", hint, scope=cluster.name) from None

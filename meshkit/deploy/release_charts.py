@@ -23,6 +23,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import get_value
 from meshkit.clusters.backends.client_protocols import Deployer, Manifest
+from meshkit.clusters.protected_objects import CRD
 from meshkit.deploy import release_values, rendered_objects
 from meshkit.deploy.app_yaml import Release
 from meshkit.deploy.chart_files import UnusableError, read_description
@@ -121,7 +122,6 @@ def _compute_digest(files: Mapping[str, bytes]) -> str:
     return hashlib.sha256(json.dumps(digests, sort_keys=True).encode()).hexdigest()
 
 
-CRD = "CustomResourceDefinition"
 APIS = "APIVersions"
 LOOKUP = "lookup"
 REVISION = "Revision"

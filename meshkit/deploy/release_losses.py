@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -14,12 +13,11 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.changes import PROTECTED_KINDS, RELEASE, Deletion
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.protected_objects import CLAIM, CRD, KEEP_ANNOTATION
 from meshkit.deploy.helm_revisions import Revision, Site
 from meshkit.deploy.release_plans import Target
-from meshkit.deploy.rendered_objects import get_title
+from meshkit.deploy.rendered_objects import get_events, get_title
 
-POLICY = "helm.sh/resource-policy"
-CLAIM = "PersistentVolumeClaim"
 CONTENTS = {
     CLAIM: "with its volume, unless that is retained",
     "Namespace": "with everything in it",
@@ -95,7 +93,7 @@ class Transition:
             if each["kind"] in PROTECTED_KINDS and (live := self._read(each)) and not self._is_kept(each):
                 deletion = self._describe(each)
                 if is_kept(live):
-                    deletion = replace(deletion, why=f"an uninstall keeps it only if the chart sets {POLICY}")
+                    deletion = replace(deletion, why=f"an uninstall keeps it only if the chart sets {KEEP_ANNOTATION}")
                 elif each["kind"] == "Secret" and self.event != "delete":
                     deletion = replace(deletion, is_final=read_data(live) != read_data(each))
                 yield Loss(deletion, each)
@@ -131,11 +129,11 @@ class Transition:
     def _find_hooks(self) -> Iterator[Loss]:
         for each in self.hooks:
             annotations = each["metadata"]["annotations"]
-            events = re.split(r"\s*,\s*", str(annotations["helm.sh/hook"]).strip().lower())
             policy = str(annotations.get("helm.sh/hook-delete-policy") or "before-hook-creation")
-            is_replaced = "before-hook-creation" in policy and {f"pre-{self.event}", f"post-{self.event}"} & {*events}
+            is_due = {f"pre-{self.event}", f"post-{self.event}"} & get_events(each)
+            is_replaced = is_due and "before-hook-creation" in policy
             # Helm never deletes a CRD that is a hook.
-            if not is_replaced or each["kind"] not in PROTECTED_KINDS or each["kind"] == "CustomResourceDefinition":
+            if not is_replaced or each["kind"] not in PROTECTED_KINDS or each["kind"] == CRD:
                 continue
             live = self._read(each)
             is_secret = each["kind"] == "Secret"
@@ -218,7 +216,7 @@ def plan_rollback(kube: Kube, site: Site, goal: Revision) -> Transition:
 
 def is_kept(manifest: Manifest) -> bool:
     """Return whether an object has Helm's annotation against deletion."""
-    return bool((get_value(manifest, "metadata.annotations") or {}).get(POLICY) == "keep")
+    return bool((get_value(manifest, "metadata.annotations") or {}).get(KEEP_ANNOTATION) == "keep")
 
 
 def deletes_claims_when_scaled(manifest: Manifest) -> bool:

@@ -24,16 +24,17 @@ from meshkit.clusters.backends.client_protocols import Deployer, Kube, Manifest,
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.protected_objects import CRD
 from meshkit.deploy import release_values, rendered_objects, routed_services
 from meshkit.deploy.app_yaml import Release
 from meshkit.deploy.helm_revisions import Site
-from meshkit.deploy.release_charts import APIS, CRD, LOOKUP, REVISION, ChartContents, list_kinds
+from meshkit.deploy.release_charts import APIS, LOOKUP, REVISION, ChartContents, list_kinds
 from meshkit.deploy.release_plans import Target
 from meshkit.deploy.rendered_objects import get_events, get_title, is_hook
 
 NO_KIND = re.compile(r'no matches for kind "([^"]*)" in version "([^"]*)"')
 OWNER_ANSWERS = ("cannot be imported", "could not get information about")
-"""Errors of Helm about existing objects. ``preview.check_objects`` decides about them."""
+"""Errors of Helm about existing objects. ``check_objects`` decides about them."""
 
 FINAL_ANSWERS = ("parse error at", "don't meet the specifications", "requires kubeVersion", "are not installable")
 """Errors of Helm that no object in a cluster can prevent."""

@@ -194,10 +194,10 @@ def upgrade(run: Run, deployer: Deployer, target: Target, routes: Routes, versio
     except MeshkitError as error:
         if not (required and POST_RENDERER_FAILURE in error.text):
             raise
-        message = f"{error.text} {error.detail}".partition("refusing to delete")[2]  # Helm 4 drops it
+        message = f"{error.text} {error.detail}".partition(post_renderer.REFUSAL)[2]  # Helm 4 drops it
         missing = [each for each in sorted(required) if each in message] or sorted(required)
         raise MeshkitError(
-            f"refusing to delete {' or '.join(missing)}, which the plan did not name",
+            f"{post_renderer.REFUSAL} {' or '.join(missing)}, which the plan did not name",
             hint="run the command again to get a current plan. If the chart's preview is wrong, use helm upgrade",
             scope=name,
         ) from error

@@ -10,6 +10,7 @@ from meshkit.base.events import Finished, Note, Started
 from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.protected_objects import KEEP_ANNOTATION
 from meshkit.deploy import readiness, release_losses, release_records, release_run, routed_services
 from meshkit.deploy.helm_revisions import Revision, Site
 from meshkit.deploy.release_records import Action, Entry, get_last_deploy
@@ -100,9 +101,9 @@ def _prepare_automatic(run: Run, site: Site, goal: Revision) -> None:
         raise MeshkitError(text, scope=name)
     for cause in filter(None, (each.cause for each in older)):
         if ref := kube.locate(cause, site.cluster.namespace):
-            kube.patch(ref, {"metadata": {"annotations": {release_losses.POLICY: "keep"}}})
+            kube.patch(ref, {"metadata": {"annotations": {KEEP_ANNOTATION: "keep"}}})
             run.session.observe(
-                Note(f"the rollback keeps {get_title(cause)}, and marks it with {release_losses.POLICY}", name)
+                Note(f"the rollback keeps {get_title(cause)}, and marks it with {KEEP_ANNOTATION}", name)
             )
 
 

@@ -15,6 +15,7 @@ from functools import cached_property, partial
 
 from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Started, TaskFailed
+from meshkit.base.kubernetes import format_helm
 from meshkit.base.model.changes import Deletion
 from meshkit.clusters.backends.client_protocols import Deployer
 from meshkit.clusters.cluster import PlainCluster
@@ -222,7 +223,7 @@ class Waves:
                 run.call_helm(site.cluster, partial(self.deployer.test, site.release))
             except MeshkitError as error:
                 context, namespace, name = site.release
-                command = f"helm --kube-context {shlex.quote(context)} -n {namespace} test {name} --logs"
+                command = f"{format_helm(context, namespace)} test {name} --logs"
                 error.hint = error.hint or f"run the tests with their logs: {command}"
                 raise
 

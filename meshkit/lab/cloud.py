@@ -11,10 +11,9 @@ import threading
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-from meshkit.base.kubernetes import load_balancer_address
-from meshkit.lab import cluster_registry, component_configs, isolation, lab_addons, lab_api
+from meshkit.base.kubernetes import ZONE_LABEL, Manifest, load_balancer_address
+from meshkit.lab import cluster_registry, isolation, lab_addons, lab_api
 from meshkit.lab.topology import Cluster
 
 NODE_PORTS = frozenset({("TCP", lab_api.PORT), ("TCP", 10250)})
@@ -22,7 +21,6 @@ NODE_PORTS = frozenset({("TCP", lab_api.PORT), ("TCP", 10250)})
 
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
 
-Item = dict[str, Any]
 log = logging.getLogger("cloud")
 
 
@@ -39,7 +37,7 @@ def main(arguments: Sequence[str]) -> None:
         threading.Thread(target=lab_api.follow, args=(cluster, path, partial(work, cluster))).start()
 
 
-def assign_addresses(cluster: Cluster, services: Sequence[Item]) -> None:
+def assign_addresses(cluster: Cluster, services: Sequence[Manifest]) -> None:
     """Assign the cluster's address to LoadBalancer Services. Skip Services whose ports another Service uses."""
     used = set(NODE_PORTS)
     balancers = [s for s in services if s["spec"].get("type") == "LoadBalancer"]
@@ -57,7 +55,7 @@ def assign_addresses(cluster: Cluster, services: Sequence[Item]) -> None:
             log.info("Service %s/%s got the address %s", namespace, name, cluster.address)
 
 
-def create_volumes(cluster: Cluster, claims: Sequence[Item]) -> None:
+def create_volumes(cluster: Cluster, claims: Sequence[Manifest]) -> None:
     """Create a volume for each PersistentVolumeClaim without a volume, in the zone of its first pod."""
     for claim in _active(claims):
         node = claim["metadata"].get("annotations", {}).get(SELECTED_NODE)
@@ -74,7 +72,7 @@ def create_volumes(cluster: Cluster, claims: Sequence[Item]) -> None:
             log.info("created volume %s", name)
 
 
-def delete_released_volumes(cluster: Cluster, volumes: Sequence[Item]) -> None:
+def delete_released_volumes(cluster: Cluster, volumes: Sequence[Manifest]) -> None:
     """Delete each volume and its data after the volume's PersistentVolumeClaim was deleted."""
     for volume in _active(volumes):
         if volume.get("status", {}).get("phase") == "Released":
@@ -84,7 +82,7 @@ def delete_released_volumes(cluster: Cluster, volumes: Sequence[Item]) -> None:
             log.info("deleted volume %s", name)
 
 
-def _active(items: Sequence[Item]) -> Iterator[Item]:
+def _active(items: Sequence[Manifest]) -> Iterator[Manifest]:
     """Yield the volumes or claims of the lab's storage class that are not being deleted."""
     for item in items:
         if (
@@ -94,7 +92,7 @@ def _active(items: Sequence[Item]) -> Iterator[Item]:
             yield item
 
 
-def _volume(name: str, folder: Path, claim: Item) -> Item:
+def _volume(name: str, folder: Path, claim: Manifest) -> Manifest:
     meta = claim["metadata"]
     reference = {
         "apiVersion": "v1",
@@ -115,11 +113,9 @@ def _volume(name: str, folder: Path, claim: Item) -> Item:
     return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
 
 
-def _create_zone_affinity(cluster: Cluster, node: str) -> Item:
-    zone = lab_api.request(cluster, "GET", f"/api/v1/nodes/{node}")["metadata"]["labels"].get(
-        component_configs.ZONE_LABEL, ""
-    )
-    expression = {"key": component_configs.ZONE_LABEL, "operator": "In", "values": [zone]}
+def _create_zone_affinity(cluster: Cluster, node: str) -> Manifest:
+    zone = lab_api.request(cluster, "GET", f"/api/v1/nodes/{node}")["metadata"]["labels"].get(ZONE_LABEL, "")
+    expression = {"key": ZONE_LABEL, "operator": "In", "values": [zone]}
     return {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}}
 
 

@@ -6,6 +6,7 @@ import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from meshkit.base.kubernetes import REGION_LABEL, ZONE_LABEL
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL
 from meshkit.lab import isolation, lab_images, lab_pki, toolchain
 from meshkit.lab.lab_processes import run
@@ -14,8 +15,6 @@ from meshkit.lab.topology import Cluster, Node
 DNS_HOST = "0.10"
 """Last two octets of the DNS Service's address."""
 
-ZONE_LABEL = "topology.kubernetes.io/zone"
-REGION_LABEL = "topology.kubernetes.io/region"
 
 _SINGLE_INSTANCE = ("--leader-elect=false", "--secure-port=0")
 """Flags for a controller that runs only once, and whose health and metrics nothing reads."""

@@ -12,11 +12,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.files.inputs import GIB
 from meshkit.base.process import operating_system
 from meshkit.lab import packages, setup_programs, toolchain
 from meshkit.lab.topology import cache_folder, lab_folder
 
-GIB = 1024**3
 MEMORY_GIB = 3
 
 # Free disk space in GiB that the lab needs, without and with building the tools from source.

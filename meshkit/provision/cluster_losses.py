@@ -18,12 +18,12 @@ from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, Not
 from meshkit.base.kubernetes import get_claim_names, get_value
 from meshkit.base.model.changes import Approvals, Deletion
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
+from meshkit.clusters.protected_objects import CLAIM
 from meshkit.clusters.session import AnySession
 from meshkit.provision.clouds import LAB
 from meshkit.provision.cluster_records import Record
 
 CLUSTER = "Cluster"
-CLAIM = "PersistentVolumeClaim"
 VOLUME = "PersistentVolume"
 POLICY = "spec.persistentVolumeReclaimPolicy"
 NAMES = ("metadata.name", "metadata.namespace")

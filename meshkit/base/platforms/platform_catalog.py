@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from meshkit.base.kubernetes import Manifest
+from meshkit.base.kubernetes import REGION_LABEL, ZONE_LABEL, Manifest, get_labels
 from meshkit.base.yaml import yaml_loader
 
 FILE = "platforms.yaml"
@@ -180,8 +180,6 @@ def _create_platform(key: str, entry: dict[str, Any]) -> Platform:
 
 
 # The default node labels for region and zone.
-REGION = "topology.kubernetes.io/region"
-ZONE = "topology.kubernetes.io/zone"
 
 
 @dataclass(frozen=True)
@@ -212,15 +210,15 @@ def detect_load_balancer(found: Platform | None, features: Collection[str]) -> L
 
 def detect_region(nodes: Sequence[Manifest], found: Platform | None) -> str:
     """Return the region of most nodes, or an empty string."""
-    label = found.region if found else REGION
-    counted = Counter(place for node in nodes if (place := _labels(node).get(label)))
+    label = found.region if found else REGION_LABEL
+    counted = Counter(place for node in nodes if (place := get_labels(node).get(label)))
     return counted.most_common(1)[0][0] if counted else ""
 
 
 def detect_zones(nodes: Sequence[Manifest], found: Platform | None) -> tuple[str, ...]:
     """Return the sorted zones of the nodes."""
-    label = found.zone if found else ZONE
-    return tuple(sorted({place for node in nodes if (place := _labels(node).get(label))}))
+    label = found.zone if found else ZONE_LABEL
+    return tuple(sorted({place for node in nodes if (place := get_labels(node).get(label))}))
 
 
 def cluster_name(context: str) -> str:
@@ -238,7 +236,7 @@ def _match(markers: PlatformMarkers, cluster: ClusterAttributes) -> Iterator[boo
     """Yield whether each kind of attribute identifies the platform, most reliable kind first."""
     yield any(group in cluster.groups for group in markers.groups)
     yield bool(markers.version) and markers.version in cluster.version
-    yield any(label in _labels(node) for node in cluster.nodes for label in markers.labels)
+    yield any(label in get_labels(node) for node in cluster.nodes for label in markers.labels)
     ids = [str((node.get("spec") or {}).get("providerID") or "") for node in cluster.nodes]
     yield any(held.startswith(prefix) for held in ids for prefix in markers.providers)
     yield bool(markers.server and markers.server.search(_get_host(cluster.server)))
@@ -251,7 +249,3 @@ def _get_host(url: str) -> str:
         return urlsplit(url).hostname or ""
     except ValueError:
         return ""
-
-
-def _labels(node: Manifest) -> Mapping[str, str]:
-    return node["metadata"].get("labels") or {}

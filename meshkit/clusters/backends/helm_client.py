@@ -15,7 +15,6 @@ import json
 import logging
 import os
 import re
-import shlex
 import subprocess
 import tempfile
 import threading
@@ -30,7 +29,7 @@ from pyhelm3 import errors as helm_errors
 
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.files.inputs import MIB, format_size
-from meshkit.base.kubernetes import REVISION_LABEL, create_release_labels
+from meshkit.base.kubernetes import REVISION_LABEL, create_release_labels, format_helm
 from meshkit.base.process.repeats import repeated
 from meshkit.base.yaml import yaml_loader
 from meshkit.clusters.backends.client_protocols import HelmRelease, InstalledChart, Manifest
@@ -183,7 +182,7 @@ class HelmClient:
         raise MeshkitError(
             f"another program is changing Helm release {name} (status {found.status})",
             hint="wait until that program ends. If it was interrupted, recover the release: "
-            f"helm --kube-context {shlex.quote(self._context)} -n {namespace} rollback {name}{revision}",
+            f"{format_helm(self._context, namespace)} rollback {name}{revision}",
             scope=self._context,
         )
 

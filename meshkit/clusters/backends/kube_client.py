@@ -20,7 +20,7 @@ import urllib3
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends import kube_errors, kube_requests, kubeconfig_login
-from meshkit.clusters.backends.api_server import Request
+from meshkit.clusters.backends.api_server import JSON, Request
 from meshkit.clusters.backends.client_protocols import Execution, Manifest, Permission, Ref, Reply
 from meshkit.clusters.backends.kube_errors import ExpiredError
 from meshkit.clusters.backends.kube_paths import KINDS, build_path
@@ -40,7 +40,6 @@ METADATA_FIELDS = tuple(f"metadata.{key}" for key in _METADATA_KEYS)
 """The fields that ``list_metadata`` returns. It omits managedFields, which is often half of an object."""
 
 RESTARTS = 2
-JSON = "application/json"
 METADATA = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"
 
 ReadPage = Callable[[dict[str, str], str], Manifest]

@@ -6,6 +6,7 @@ import json
 import re
 import ssl
 from datetime import UTC, datetime
+from http import HTTPStatus
 from typing import Any
 
 from urllib3 import exceptions
@@ -27,15 +28,9 @@ from meshkit.clusters.backends.server_connections import HandshakeLostError
 
 CONNECT_S = 5.0
 READ_S = 15.0
-UNAUTHORIZED = 401
-FORBIDDEN = 403
-NOT_FOUND = 404
-CONFLICT = 409
-SERVER_ERROR = 500
-GONE = 410
-TOO_MANY = 429
-UNAVAILABLE = 503
-TEMPORARY = frozenset({GONE, 502, UNAVAILABLE, 504})
+TEMPORARY = frozenset(
+    {HTTPStatus.GONE, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT}
+)
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 CHECK_SERVER = "check the server address in the kubeconfig: kubectl config view"
 MAX_TEXT_LENGTH = 200
@@ -72,19 +67,20 @@ def create_status_error(
     text = str(answer.get("message", ""))
     if not text:  # the response is probably from a proxy
         text = f"{request} returned HTTP status {status}" + (f": {_quote_body(body)}" if body.strip() else "")
-    if status in (NOT_FOUND, CONFLICT):
-        return (NotFoundError if status == NOT_FOUND else ConflictError)(text, scope=context)
-    if status < SERVER_ERROR and status != TOO_MANY and POLICY_REFUSAL.search(text):
+    if status in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+        return (NotFoundError if status == HTTPStatus.NOT_FOUND else ConflictError)(text, scope=context)
+    is_client_error = status < HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.TOO_MANY_REQUESTS
+    if is_client_error and POLICY_REFUSAL.search(text):
         hint = "correct what the admission policy reports, or ask a cluster administrator for an exemption"
         return ForbiddenError(text, hint=_find_platform_hint(text, request) or hint, scope=context)
-    if status == UNAUTHORIZED:
+    if status == HTTPStatus.UNAUTHORIZED:
         expired = _get_expiry(client_certificate)
         why = f"the client certificate expired on {expired}" if expired else "the API server rejected the credentials"
         return ForbiddenError(why, hint=create_login_hint(context), scope=context)
-    if status == FORBIDDEN and _is_terminating(answer):
+    if status == HTTPStatus.FORBIDDEN and _is_terminating(answer):
         hint = "wait until the namespace is deleted, then run the command again"
         return MeshkitError("the namespace is being deleted", hint=hint, detail=text, scope=context)
-    if status == FORBIDDEN:
+    if status == HTTPStatus.FORBIDDEN:
         hint = _find_platform_hint(text, request)
         return ForbiddenError(text, hint=hint or "ask a cluster administrator to allow this request", scope=context)
     return _create_server_error(context, status, text)
@@ -100,13 +96,13 @@ def _create_server_error(context: str, status: int, text: str) -> MeshkitError:
     if status in REDIRECTS:
         text = f"the server redirected the request (HTTP status {status}), for example to a proxy's login page"
         return MeshkitError(text, hint=CHECK_SERVER, scope=context)
-    if status == TOO_MANY:
+    if status == HTTPStatus.TOO_MANY_REQUESTS:
         hint = "run the command again later, or ask a cluster administrator to raise your limit of requests"
         return UnreachableError("the API server is busy", hint=hint, detail=text, scope=context)
     hint = f"check that the cluster is healthy: {kubectl(context)} get nodes"
-    if status in TEMPORARY or (status == SERVER_ERROR and "etcdserver" in text):
-        return (ExpiredError if status == GONE else UnreachableError)(text, hint=hint, scope=context)
-    return MeshkitError(text, hint=hint if status >= SERVER_ERROR else "", scope=context)
+    if status in TEMPORARY or (status == HTTPStatus.INTERNAL_SERVER_ERROR and "etcdserver" in text):
+        return (ExpiredError if status == HTTPStatus.GONE else UnreachableError)(text, hint=hint, scope=context)
+    return MeshkitError(text, hint=hint if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "", scope=context)
 
 
 def create_transport_error(context: str, host: str, error: exceptions.HTTPError) -> UnreachableError:
@@ -163,8 +159,8 @@ def create_channel_error(
         status = error.status_code
         body = error.resp_body or b""
         # API servers return 500 if they can't reach the kubelet, and kubelets do if the pod is not running.
-        if status == SERVER_ERROR and b"container not found" not in body:
-            status = UNAVAILABLE
+        if status == HTTPStatus.INTERNAL_SERVER_ERROR and b"container not found" not in body:
+            status = HTTPStatus.SERVICE_UNAVAILABLE
         return create_status_error(context, status, body, request, client_certificate)
     if isinstance(error, ssl.SSLCertVerificationError):
         return _create_tls_error(context, host, error)

@@ -22,6 +22,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from functools import partial
+from http import HTTPStatus
 from time import monotonic, sleep, time
 from typing import Any
 
@@ -33,7 +34,6 @@ from meshkit.base.process.repeats import repeat
 from meshkit.clusters.backends import api_server, kube_errors
 from meshkit.clusters.backends.api_server import ApiServer, Request, ServerSession
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.clusters.backends.kube_errors import SERVER_ERROR, TOO_MANY
 
 WARNING_HEADER = re.compile(r'299 \S+ "((?:\\.|[^\\"])*)"')
 _warnings: ContextVar[list[str] | None] = ContextVar("warnings", default=None)
@@ -72,7 +72,8 @@ def _send_patiently(send: Callable[[], urllib3.BaseHTTPResponse]) -> urllib3.Bas
 
 def _get_wait_s(response: urllib3.BaseHTTPResponse) -> float:
     """Return the seconds until the retry that the server asks for, or 0 if it asks for none."""
-    if (response.status != TOO_MANY and response.status < SERVER_ERROR) or "Retry-After" not in response.headers:
+    is_busy = response.status == HTTPStatus.TOO_MANY_REQUESTS or response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+    if not is_busy or "Retry-After" not in response.headers:
         return 0.0
     try:
         return max(MIN_WAIT_S, urllib3.Retry().parse_retry_after(response.headers["Retry-After"]))
@@ -136,7 +137,7 @@ class Requests:
         """Return any response. Send the request again if the server rejects a credential that can be renewed."""
         session = self._api.get_session()
         response = self._send_once(session, request, stream=stream)
-        if response.status == kube_errors.UNAUTHORIZED and self._api.discard(session):
+        if response.status == HTTPStatus.UNAUTHORIZED and self._api.discard(session):
             return self._send_once(self._api.get_session(), request, stream=stream)
         return response
 
@@ -150,7 +151,7 @@ class Requests:
         return response
 
     def _create_status_error(self, response: urllib3.BaseHTTPResponse, request: str) -> MeshkitError:
-        if response.status == kube_errors.UNAUTHORIZED and not self._api.endpoint.is_https:
+        if response.status == HTTPStatus.UNAUTHORIZED and not self._api.endpoint.is_https:
             text = "the API server needs credentials, which meshkit doesn't send over http://"
             hint = f"use an https:// URL in the kubeconfig, then check access: {kubectl(self._context)} get namespaces"
             return ForbiddenError(text, hint=hint, scope=self._context)

@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 from dataclasses import replace
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus, urlencode
@@ -103,7 +104,7 @@ class OidcLogin:
                 )
                 with response:
                     data = response.read(MAX_RESPONSE_BYTES)
-            if form and response.status in (400, kube_errors.UNAUTHORIZED, kube_errors.FORBIDDEN):
+            if form and response.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
                 return {}
             answer = json.loads(data) if response.status == 200 else None  # noqa: PLR2004 - HTTP status OK
         except urllib3.exceptions.HTTPError:

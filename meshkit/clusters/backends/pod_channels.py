@@ -27,6 +27,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from http import HTTPStatus
 from time import monotonic
 from typing import Any, Self
 from urllib.parse import urlsplit
@@ -79,7 +80,7 @@ class PodChannel:
         try:
             return _open_websocket(endpoint, session, self.path, protocols, timeout_s)
         except FAILURES as error:
-            is_rejected = getattr(error, "status_code", None) == kube_errors.UNAUTHORIZED
+            is_rejected = getattr(error, "status_code", None) == HTTPStatus.UNAUTHORIZED
             if is_rejected and self.server.discard(session) and may_renew:
                 return self._open(protocols, timeout_s, may_renew=False)
             certificate = session.credential.certificate

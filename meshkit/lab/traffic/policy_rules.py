@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, collapse_addresses
 from pathlib import Path
 
-from meshkit.base.kubernetes import Manifest
+from meshkit.base.kubernetes import Manifest, is_selected
 from meshkit.lab import lab_api
 from meshkit.lab.topology import Node
 from meshkit.lab.traffic.nftables import Chains, format_set
@@ -252,16 +252,6 @@ def _select_pods(cluster: Cluster, namespace: str, peer: Manifest) -> list[Pod]:
     selector = peer.get("namespaceSelector")
     namespaces = {namespace}
     if selector is not None:
-        namespaces = {name for name, labels in cluster.namespaces.items() if _is_match(selector, labels)}
+        namespaces = {name for name, labels in cluster.namespaces.items() if is_selected(selector, labels)}
     pods = (pod for pod in cluster.pods if pod.namespace in namespaces)
-    return [pod for pod in pods if _is_match(peer.get("podSelector") or {}, pod.labels)]
-
-
-def _is_match(selector: Manifest, labels: Mapping[str, str]) -> bool:
-    for expression in selector.get("matchExpressions") or ():
-        key = expression["key"]
-        operator = expression["operator"]
-        is_found = labels.get(key) in expression["values"] if operator in {"In", "NotIn"} else key in labels
-        if is_found != (operator in {"In", "Exists"}):
-            return False
-    return all(labels.get(key) == value for key, value in (selector.get("matchLabels") or {}).items())
+    return [pod for pod in pods if is_selected(peer.get("podSelector"), pod.labels)]
