@@ -43,6 +43,9 @@ from meshkit.lab.traffic import traffic_settings
 UP_EXPECTED_S = 20.0
 DOWN_EXPECTED_S = 3.0
 LOAD_EXPECTED_S = 10.0
+STOP_TASK = "stop node"
+START_TASK = "start node"
+START_EXPECTED_S = 10.0
 KUBECONFIG_PATHS = "kubeconfig-files"
 UNCHANGED = wan.LinkChange()
 SAME_SETTINGS = traffic_settings.SettingsChange()
@@ -203,6 +206,51 @@ def reconnect() -> None:
     wan.start(_joinable(cluster_registry.list_clusters()), wan.Link())
 
 
+def stop_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
+    """Turn off the nodes of these nodes, zones or clusters without warning. Return the nodes."""
+    nodes = _find_nodes(names)
+    with locked([each.cluster.name for each in nodes], observe):
+        begin = time.monotonic()
+        was_stopped = {each: lab_node.is_stopped(each) for each in nodes}
+        for each in nodes:
+            lab_network.silence(each)  # all nodes of a zone fail at the same moment
+        for each in nodes:
+            observe(Started(STOP_TASK, each.name))
+            lab_node.stop(each)
+            text = "the node was already stopped" if was_stopped[each] else "stopped"
+            observe(Finished(STOP_TASK, time.monotonic() - begin, each.name, changed=not was_stopped[each], text=text))
+    return nodes
+
+
+def start_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
+    """Start the nodes of these nodes, zones or clusters, and wait until they are ready. Return the nodes."""
+    nodes = _find_nodes(names)
+    for owner in dict.fromkeys(each.cluster for each in nodes):
+        if not lab_api.is_ready(owner):
+            raise MeshkitError(
+                "can't start nodes: the API server is not running",
+                hint=f"start the cluster first: meshkit lab up {owner.name}",
+                scope=owner.name,
+            )
+    with locked([each.cluster.name for each in nodes], observe) as shared_parts:
+        begin = time.monotonic()
+        archives = lab_images.build_all(observe)
+        missing = [each for each in nodes if not lab_node.is_running(each)]
+        for each in nodes:
+            observe(Started(START_TASK, each.name, START_EXPECTED_S))
+        with Pool(len(nodes)) as pool:
+            booted = {each: pool.submit(lab_node.boot, each, archives) for each in missing}
+        with shared_parts():
+            reconnect()
+        joined = {each: lab_cluster.join(each, future.result()) for each, future in booted.items()}
+        for each in nodes:
+            if each in joined:
+                lab_cluster.wait_for_node(each, joined[each])
+            text = f"ready at {each.address}" if each in joined else "the node was already running"
+            observe(Finished(START_TASK, time.monotonic() - begin, each.name, changed=each in joined, text=text))
+    return nodes
+
+
 def install_tools(observe: Observer = ignore, *, download: bool | None = None) -> None:
     """Install the tools and create the images that ``up`` needs. ``toolchain.install_all`` describes ``download``."""
     lab_preflight.check(needs_tools=download is False or bool(toolchain.missing()))
@@ -332,56 +380,6 @@ def _remove_empty_folders() -> None:
     for folder in (lab_folder(), Path("/run/meshkit-lab")):
         with suppress(OSError):  # not empty, or a disk that the user mounted there
             folder.rmdir()
-
-
-STOP_TASK = "stop node"
-START_TASK = "start node"
-START_EXPECTED_S = 10.0
-
-
-def stop_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
-    """Turn off the nodes of these nodes, zones or clusters without warning. Return the nodes."""
-    nodes = _find_nodes(names)
-    with locked([each.cluster.name for each in nodes], observe):
-        begin = time.monotonic()
-        was_stopped = {each: lab_node.is_stopped(each) for each in nodes}
-        for each in nodes:
-            lab_network.silence(each)  # all nodes of a zone fail at the same moment
-        for each in nodes:
-            observe(Started(STOP_TASK, each.name))
-            lab_node.stop(each)
-            text = "the node was already stopped" if was_stopped[each] else "stopped"
-            observe(Finished(STOP_TASK, time.monotonic() - begin, each.name, changed=not was_stopped[each], text=text))
-    return nodes
-
-
-def start_nodes(names: Sequence[str], observe: Observer = ignore) -> tuple[Node, ...]:
-    """Start the nodes of these nodes, zones or clusters, and wait until they are ready. Return the nodes."""
-    nodes = _find_nodes(names)
-    for owner in dict.fromkeys(each.cluster for each in nodes):
-        if not lab_api.is_ready(owner):
-            raise MeshkitError(
-                "can't start nodes: the API server is not running",
-                hint=f"start the cluster first: meshkit lab up {owner.name}",
-                scope=owner.name,
-            )
-    with locked([each.cluster.name for each in nodes], observe) as shared_parts:
-        begin = time.monotonic()
-        archives = lab_images.build_all(observe)
-        missing = [each for each in nodes if not lab_node.is_running(each)]
-        for each in nodes:
-            observe(Started(START_TASK, each.name, START_EXPECTED_S))
-        with Pool(len(nodes)) as pool:
-            booted = {each: pool.submit(lab_node.boot, each, archives) for each in missing}
-        with shared_parts():
-            reconnect()
-        joined = {each: lab_cluster.join(each, future.result()) for each, future in booted.items()}
-        for each in nodes:
-            if each in joined:
-                lab_cluster.wait_for_node(each, joined[each])
-            text = f"ready at {each.address}" if each in joined else "the node was already running"
-            observe(Finished(START_TASK, time.monotonic() - begin, each.name, changed=each in joined, text=text))
-    return nodes
 
 
 def _find_nodes(names: Sequence[str]) -> tuple[Node, ...]:

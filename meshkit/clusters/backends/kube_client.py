@@ -27,6 +27,17 @@ from meshkit.clusters.backends.kube_paths import KINDS, build_path
 from meshkit.clusters.backends.kube_requests import Requests
 from meshkit.clusters.backends.pod_channels import Exec, Forward, PodChannel
 
+FIELD_MANAGER = "meshkit"
+MERGE_PATCH = "application/merge-patch+json"
+APPLY_PATCH = "application/apply-patch+yaml"
+MIN_TOKEN_S = 600
+
+# The maximum number of lines and bytes that history returns, and the number of bytes to read at a time. The API's
+# limitBytes would keep the oldest lines.
+HISTORY_LINES = 20_000
+HISTORY_BYTES = 2 << 20
+CHUNK_BYTES = 1 << 16
+
 PAGE = 250
 SMALL_PAGE = 50
 LARGE_KINDS = frozenset({"ConfigMap", "CustomResourceDefinition", "Secret"})
@@ -79,18 +90,6 @@ def _read_pages(read_page: ReadPage, kind: str, only: Sequence[str]) -> list[Man
         if not (token := (page.get("metadata") or {}).get("continue")):
             return items
         query["continue"] = token
-
-
-FIELD_MANAGER = "meshkit"
-MERGE_PATCH = "application/merge-patch+json"
-APPLY_PATCH = "application/apply-patch+yaml"
-MIN_TOKEN_S = 600
-
-# The maximum number of lines and bytes that history returns, and the number of bytes to read at a time. The API's
-# limitBytes would keep the oldest lines.
-HISTORY_LINES = 20_000
-HISTORY_BYTES = 2 << 20
-CHUNK_BYTES = 1 << 16
 
 
 class KubeClient:
