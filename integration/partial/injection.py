@@ -13,10 +13,10 @@ from partial.scoring import Replicas
 from meshkit.base.kubernetes import load_balancer_address
 from meshkit.lab import cluster_registry, lab_network
 from meshkit.lab.wan.tun_devices import DEVICE
-from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT, MESH_PORT, TUNNEL_PORT
+from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS, MESH_PORT, TUNNEL_PORT
 
 GATEWAY_PORT = 8443
-PROXY_PORTS = f"{{ {TUNNEL_PORT}, {MESH_PORT}, {FIRST_IMPORT_PORT}-{FIRST_IMPORT_PORT + 999} }}"
+PROXY_PORTS = f"{{ {TUNNEL_PORT}, {MESH_PORT}, {IMPORT_PORTS.start}-{IMPORT_PORTS.start + 999} }}"
 
 
 @contextmanager

@@ -166,8 +166,8 @@ class Exposure:
 
     @property
     def service_key(self) -> str:
-        """Return the application's Service, with its namespace if the proxies may run in another one."""
-        return f"{self.namespace}/{self.service}" if self.is_shared else self.service
+        """Return the name by which the serving proxies find the application's Service."""
+        return self.service
 
     @property
     def pod_hostname(self) -> str:
@@ -208,7 +208,11 @@ class Exposure:
 
     def get_origin(self, caller: Place) -> Place:
         """Return the namespace whose pods call through a caller's proxies."""
-        return Place(caller.datacenter, self.namespace) if self.is_shared else caller
+        return caller
+
+    def get_import_port_name(self, port: ExposedPort) -> str:
+        """Return the name of a port in the Service that selects the proxies."""
+        return port.name
 
     def has_name(self, name: str) -> bool:
         """Return whether callers or metrics use this name for the exposure."""
@@ -342,6 +346,19 @@ class SharedExposure(Exposure):
         name = f"{stem}-{digest[:8]}"
         # A team can vary the dropped end of a long name, and search for the hash of another team's name.
         return name if len(name) <= MAX_NAME else f"{stem[:38]}-{digest[:24]}"
+
+    @property
+    def service_key(self) -> str:
+        """Return the application's Service with its namespace, because the proxies run in another one."""
+        return f"{self.namespace}/{self.service}"
+
+    def get_origin(self, caller: Place) -> Place:
+        """Return the Service's own namespace in the caller's cluster."""
+        return Place(caller.datacenter, self.namespace)
+
+    def get_import_port_name(self, port: ExposedPort) -> str:
+        """Return a name from the number, because merged exports can have an unnamed port among others."""
+        return f"port-{port.port}"
 
     def split(self) -> tuple[Exposure, ...]:
         """Return one exposure for each part."""

@@ -16,6 +16,7 @@ from meshkit.base.model.exposure import (
     ProxySettings,
     SharedExposure,
     expose_controllers,
+    list_shared_places,
 )
 
 DEFAULT_NAMESPACE = "consul"
@@ -196,6 +197,11 @@ class Federation:
             export_zone=newer.export_zone,
             observer=newer.observer,
         )
+
+    @property
+    def shared_places(self) -> tuple[Place, ...]:
+        """Return the namespaces with the clusters' shared proxies."""
+        return list_shared_places(dc.name for dc in self.datacenters) if self.service_exports else ()
 
     def is_shared(self, place: Place) -> bool:
         """Return whether a namespace has a cluster's shared proxies."""

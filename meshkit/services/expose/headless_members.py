@@ -50,10 +50,8 @@ class HeadlessService:
 
     def list_hostnames(self) -> list[str]:
         """Return the hostnames that the pods have, or will have after the StatefulSets have scaled."""
-        found = {pod["spec"]["hostname"] for pod in self.pods if self._has_name(pod)}
-        for each in self._list_own():
-            found.update(service_specs.list_hostnames(each))
-        return sort(found)
+        running = ((pod["spec"]["hostname"], is_ready(pod)) for pod in self.pods if self._has_name(pod))
+        return sort(service_specs.list_members(self._list_own(), running))
 
     def update(self, known: Iterable[str]) -> list[str]:
         """Return the hostnames, and keep known ones whose pods may only be restarting. StatefulSets leave no doubt."""
@@ -113,7 +111,7 @@ class HeadlessService:
         return tuple(ExposedPort(names[number], number, "tcp") for number in sorted(names))
 
     def _list_own(self) -> list[Manifest]:
-        return [each for each in self.stateful_sets if each["spec"].get("serviceName") == self.name]
+        return service_specs.select_owners(self.service, self.stateful_sets)
 
     def _has_name(self, pod: Manifest) -> bool:
         return bool(pod["spec"].get("hostname")) and pod["spec"].get("subdomain") == self.name

@@ -131,7 +131,7 @@ def _renew(context: Context) -> None:
     write_tokens(context)
     places = find_places(context.federation.all_exposures)
     _, errors = proxy_namespaces.try_each(context, write, places)
-    proxy_namespaces.report(context, errors, required=list(filter(context.federation.is_shared, places)))
+    proxy_namespaces.report(context, errors, required=context.federation.shared_places)
     delete_unused_tokens(context)
 
 

@@ -89,7 +89,7 @@ def act(context: Context, required: Collection[Place] | None = None) -> None:
     By default, wait for all proxies, but require only the shared ones. ``context.skipped`` gets the other errors.
     """
     places = find_places(context.federation.all_exposures)
-    shared = list(filter(context.federation.is_shared, places))
+    shared = context.federation.shared_places
     awaited = places if required is None else required
     required = shared if required is None else required
     context.each(lambda dc: proxy_index.add(context, dc, places))

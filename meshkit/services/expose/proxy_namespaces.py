@@ -76,7 +76,7 @@ def warn_of_absent(context: Context, absent: Mapping[Place, str]) -> None:
     """Show a warning for each exposure that uses one of these namespaces."""
     for error in explain_absent(context.federation.exposures, absent):
         context.observe(Note(f"warning: {error.text}; {error.hint}"))
-    for place in filter(context.federation.is_shared, absent):
+    for place in sorted(absent.keys() & context.federation.shared_places):
         text = f"warning: namespace {place} {absent[place]}, but ServiceExports need it; restore it: meshkit federate"
         context.observe(Note(text))
 

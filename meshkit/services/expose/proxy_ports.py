@@ -1,4 +1,10 @@
-"""Give each exposed port, and each port of a member, its own port in the proxies."""
+"""Give each exposed port, and each port of a member, its own port in the proxies.
+
+A port is stored with its exposure, and is the same in all calling namespaces. Exposures with the same callers share
+blocks, so that a NetworkPolicy needs few ranges. The operator owns all these exposures, so the free ports follow from
+the stored ones alone. ``listener_ports`` serves teams that don't trust each other, and so needs shares, rests and a
+state of its own.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +13,13 @@ from dataclasses import replace
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import ExposedPort, Exposure, Member, split_all
-from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 
 MAX_PORTS = 1000
 """A limit that keeps the desired state below the size limit of its Secret."""
 
 BLOCK_SIZE = 64
-BLOCKS = 183
-"""MAX_PORTS take 16 ranges in a NetworkPolicy, and the last block ends below Linux's ephemeral ports."""
+"""MAX_PORTS take 16 ranges in a NetworkPolicy."""
 
 
 def assign(
@@ -47,8 +52,7 @@ def _list_free(known: Sequence[Exposure], new: Exposure, added: int, hint: str) 
     alike = [each for each in known if each.name == new.name or _get_callers(each) == _get_callers(new)]
     own = {port.proxy_port for each in split_all(alike) for port in each.ports}
     others = used - own
-    starts = range(FIRST_IMPORT_PORT, FIRST_IMPORT_PORT + BLOCKS * BLOCK_SIZE, BLOCK_SIZE)
-    blocks = [range(start, start + BLOCK_SIZE) for start in starts]
+    blocks = [range(start, start + BLOCK_SIZE) for start in IMPORT_PORTS[:-BLOCK_SIZE:BLOCK_SIZE]]
     blocks.sort(key=lambda block: (not others.isdisjoint(block), own.isdisjoint(block)))
     return (number for block in blocks for number in block if number not in used)
 

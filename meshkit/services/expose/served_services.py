@@ -23,7 +23,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import headless_members, proxy_namespaces, proxy_ports
 from meshkit.services.expose.headless_members import HeadlessService
 from meshkit.services.expose.planning.exposure_objects import is_own_service
-from meshkit.services.expose.planning.service_specs import APP_PROTOCOLS, MAX_MEMBERS, detect_protocol
+from meshkit.services.expose.planning.service_specs import APP_PROTOCOLS, MAX_MEMBERS, MAX_PORT, detect_protocol
 
 
 def has_affinity(services: Iterable[Manifest | None]) -> bool:
@@ -56,8 +56,6 @@ def _read_in_sources(context: Context, exposure: Exposure) -> dict[str, Manifest
 AUTO = "auto"
 """The ``--protocol`` for ``detect_protocol``. By default, a name has no effect, as released command lines expect."""
 
-MAX_PORT = 65535
-
 
 def read_ports(
     context: Context, old: Exposure, sources: Sequence[Source], request: ExposeRequest
@@ -66,8 +64,7 @@ def read_ports(
     chosen = _parse_protocols(request.protocols)
     stored = {port.port: port for port in old.ports}
     numbers = sorted({*request.ports} or stored)
-    if not all(0 < number <= MAX_PORT for number in numbers):
-        raise UsageError("--port is out of range", hint=f"use a port from 1 to {MAX_PORT}")
+    _check_range(numbers)
 
     notes: dict[int, str] = {}
 
@@ -110,6 +107,11 @@ def read_ports(
     for text in notes.values():
         context.observe(Note(text))
     return result
+
+
+def _check_range(numbers: Iterable[int]) -> None:
+    if not all(0 < number <= MAX_PORT for number in numbers):
+        raise UsageError("--port is out of range", hint=f"use a port from 1 to {MAX_PORT}")
 
 
 def _get_default(old: Exposure, source: Source, port: Manifest) -> str:
@@ -205,8 +207,7 @@ def apply_headless(
     if new.jwt or request.overflow or {each.rpartition("=")[2].lower() for each in request.protocols} - {"tcp"}:
         text = f"the ports of the headless Service {new.service} always pass as TCP"
         raise UsageError(text, "remove --protocol, --overflow-on and the options for JWTs")
-    if not all(0 < number <= MAX_PORT for number in request.ports):
-        raise UsageError("--port is out of range", hint=f"use a port from 1 to {MAX_PORT}")
+    _check_range(request.ports)
     service.check(scope)
     ports = service.list_ports(request.ports or [port.port for port in new.ports], scope)
     hostnames = service.update(new.hostnames) if keeps_absent else service.list_hostnames()

@@ -12,7 +12,7 @@ from meshkit.base.model.exposure import ExposedPort, SharedExposure
 from meshkit.services.exports.pod import export_documents, listener_ports
 from meshkit.services.exports.pod.export_documents import Listeners
 from meshkit.services.expose.planning import caller_rules, exposure_objects
-from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 
 TEAMS = ("shop", "bank", "web")
 GUESTS = ((), (), ("ingress",), ("ingress", "web"))
@@ -146,8 +146,8 @@ def test_scarce_ports_return_from_teams_that_no_longer_need_them():
 def test_port_is_not_reused_while_an_object_has_it():
     cluster = Cluster()
     cluster.put("shop", "new", 1)
-    cluster.run_pass(mentioned=[FIRST_IMPORT_PORT])
-    assert FIRST_IMPORT_PORT not in cluster.ports.by_key.values()
+    cluster.run_pass(mentioned=[IMPORT_PORTS.start])
+    assert IMPORT_PORTS.start not in cluster.ports.by_key.values()
 
 
 @pytest.mark.parametrize("fix", ["re-create", "delete others"])
@@ -156,7 +156,7 @@ def test_scattered_ports_stay_and_are_reported_until_fixed(fix):
     for number in range(60):
         cluster.put(TEAMS[number % 2], f"s{number}", 1)
     keys = [key for each in cluster.imports.values() for key in each.list_keys()]
-    cluster.ports = Listeners(dict(zip(keys, count(FIRST_IMPORT_PORT))))
+    cluster.ports = Listeners(dict(zip(keys, count(IMPORT_PORTS.start))))
     cluster.run_pass()
     assert cluster.excess.keys() == {"shop", "bank"}
     cluster.run_pass(after_s=3600)

@@ -25,7 +25,6 @@ AVOID_ANNOTATION = "meshkit.dev/avoid-failing-pods"
 OWN_PREFIX = "meshkit.dev/"
 NOT_ALLOWED = "NamespaceNotAllowed"
 
-MAX_PORT = 65535
 MAX_NAMES = 50
 MAX_METADATA_BYTES = 4096
 """Limits for the lists in annotations and for exported metadata, which every cluster stores."""
@@ -218,33 +217,29 @@ def find_pods(service: Manifest | None, found: Inventory) -> tuple[list[Manifest
     has_selector = bool(service and service["spec"].get("selector"))
     if not service or (has_selector and not service_specs.is_headless(service)):
         return [], []
-    own = (service["metadata"]["namespace"], get_name(service))
-    named = (
-        each
-        for each in found["stateful sets"]
-        if (each["metadata"]["namespace"], each["spec"].get("serviceName")) == own
-    )
+    namespace = service["metadata"]["namespace"]
+    own = (namespace, get_name(service))
+    nearby = (each for each in found["stateful sets"] if each["metadata"]["namespace"] == namespace)
     slices = [
         each
         for each in found["members" if has_selector else "manual slices"]
         if (each["metadata"]["namespace"], get_labels(each)[SERVICE_LABEL]) == own and each["addressType"] == "IPv4"
     ]
-    return service_specs.select_stateful_sets(service, named) if has_selector else [], slices
+    return service_specs.select_owners(service, nearby) if has_selector else [], slices
 
 
 def _find_target(spec: Manifest, port: Manifest, stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> int:
     listed = (each for found in slices for each in found.get("ports") or ())
     numbers = (each.get("port") or 0 for each in listed if each.get("name", "") == port.get("name", ""))
-    in_pods = (number for number in numbers if 0 < number <= MAX_PORT)
+    in_pods = (number for number in numbers if 0 < number <= service_specs.MAX_PORT)
     templates = [each["spec"]["template"] for each in stateful_sets]
     declared = service_specs.find_target(port, templates) if spec.get("selector") else 0
     return declared or min(in_pods, default=0)
 
 
 def _list_members(stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> dict[str, bool]:
-    """Return whether each member is ready. Those of StatefulSets keep their addresses while they have no pods."""
-    members = {name: False for each in stateful_sets for name in service_specs.list_hostnames(each)}
-    for endpoint in (each for found in slices for each in found.get("endpoints") or ()):
-        name = get_hostname(endpoint)
-        members[name] = members.get(name) or get_value(endpoint, "conditions.ready") is not False
+    """Return whether each member with a valid name is ready."""
+    endpoints = (each for found in slices for each in found.get("endpoints") or ())
+    running = ((get_hostname(each), get_value(each, "conditions.ready") is not False) for each in endpoints)
+    members = service_specs.list_members(stateful_sets, running)
     return {name: members[name] for name in sorted(members) if DNS_LABEL.fullmatch(name)}

@@ -17,7 +17,7 @@ from meshkit.base.model.exposure import SharedExposure
 from meshkit.services.exports.pod.export_documents import Listeners
 from meshkit.services.expose.planning.caller_rules import Access, list_ranges
 from meshkit.services.expose.planning.site_configs import create_digest
-from meshkit.services.expose.pod.proxy_names import FIRST_IMPORT_PORT
+from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 
 
 def assign(
@@ -70,9 +70,6 @@ def _list_reserved(pool: Pool, guests: Mapping[str, Sequence[str]]) -> Access:
     return reserved
 
 
-END_PORT = 32768
-"""The first of Linux's ephemeral ports."""
-
 REST_S = 600
 """The time in which network plugins, kube-proxy and the proxies have certainly dropped a closed port."""
 
@@ -112,9 +109,7 @@ class Pool:
     def close(self, ports: Iterable[int], extra_s: int = 0) -> None:
         """Start the rest of ports. Rounding up avoids a write in each pass while an old object can't be deleted."""
         at = (int(self._now) // 60 + 1) * 60 + extra_s
-        self.closed |= {
-            port: max(at, self.closed.get(port, 0)) for port in ports if FIRST_IMPORT_PORT <= port < END_PORT
-        }
+        self.closed |= {port: max(at, self.closed.get(port, 0)) for port in ports if port in IMPORT_PORTS}
 
     def take(self, owner: str, count: int) -> list[int]:
         """Return this many unused ports, or fewer if the namespace has its share."""
@@ -187,7 +182,7 @@ class Pool:
     def _list_available(self, owner: str) -> set[int]:
         if "/" in owner:
             return self.owned[get_namespace(owner)].difference(self.used, self.closed)
-        return set(range(FIRST_IMPORT_PORT, END_PORT)).difference(self.closed, *self.owned.values())
+        return set(IMPORT_PORTS).difference(self.closed, *self.owned.values())
 
     def _join(self, owner: str, blocks: Sequence[range]) -> None:
         available = self._list_available(owner)
@@ -211,7 +206,7 @@ class Pool:
         return max((SMALL_SHARE if self._is_scarce() else SHARE) - held, 0)
 
     def _is_scarce(self) -> bool:
-        return END_PORT - FIRST_IMPORT_PORT - sum(map(len, self.owned.values())) < SHARE
+        return len(IMPORT_PORTS) - sum(map(len, self.owned.values())) < SHARE
 
 
 def get_namespace(owner: str) -> str:

@@ -61,10 +61,10 @@ def _has_users_manifest(service: Manifest) -> bool:
 
 
 def create_import(exposure: Exposure, namespace: str) -> Manifest:
-    """Return the Service that selects the proxies. Merged exports can have an unnamed port among others."""
+    """Return the Service that selects the proxies."""
     ports = [
         {
-            "name": f"port-{port.port}" if exposure.is_shared else port.name,
+            "name": exposure.get_import_port_name(port),
             "port": port.port,
             "targetPort": port.proxy_port,
             "appProtocol": APP_PROTOCOLS.get(port.protocol, port.protocol),

@@ -1,4 +1,8 @@
-"""Read the protocols, target ports and members of an application's Service."""
+"""Read the protocols, target ports and members of an application's Service.
+
+Commands and controllers decide here who the members of a headless Service are. They differ only in how they see the
+running ones: commands list the pods, and controllers read the EndpointSlices, because they may not read pods.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +13,7 @@ from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_valu
 APP_PROTOCOLS = {"http": "http", "ws": "http", "websocket": "http", "h2c": "http2", "http2": "http2", "grpc": "grpc"}
 """Protocols by ``appProtocol``, without the prefix ``kubernetes.io/``. All others, such as https, pass as TCP."""
 
+MAX_PORT = 65535
 MAX_MEMBERS = 200
 """The largest number that scripts/bench-expose measures."""
 
@@ -36,7 +41,24 @@ def select_stateful_sets(service: Manifest, stateful_sets: Iterable[Manifest]) -
     return [each for each in stateful_sets if is_selected(selector, get_value(each, labels) or {})]
 
 
-def list_hostnames(stateful_set: Manifest) -> list[str]:
+def select_owners(service: Manifest, stateful_sets: Iterable[Manifest]) -> list[Manifest]:
+    """Return the StatefulSets whose pods have their hostnames in a headless Service."""
+    named = (each for each in stateful_sets if each["spec"].get("serviceName") == get_name(service))
+    return select_stateful_sets(service, named)
+
+
+def list_members(owners: Iterable[Manifest], running: Iterable[tuple[str, bool]]) -> dict[str, bool]:
+    """Return whether each member is ready, by hostname. ``running`` has the same for each pod.
+
+    The members of StatefulSets count while they have no pods, so that they keep their addresses.
+    """
+    members = {name: False for each in owners for name in _list_hostnames(each)}
+    for name, is_ready in running:
+        members[name] = members.get(name) or is_ready
+    return members
+
+
+def _list_hostnames(stateful_set: Manifest) -> list[str]:
     """Return the hostnames that a StatefulSet's pods have after it has scaled, but at most one too many."""
     start = get_value(stateful_set, "spec.ordinals.start") or 0
     replicas = stateful_set["spec"].get("replicas")

@@ -28,7 +28,7 @@ class Series(TypedDict):
 
 
 class HopsPage(TypedDict):
-    """The series by ``HOST:PORT``. ``hop_tests.run`` describes the groups."""
+    """The series by ``HOST:PORT``. ``hop_tester.run`` describes the groups."""
 
     proxies: dict[str, Series]
     gateways: dict[str, Series]

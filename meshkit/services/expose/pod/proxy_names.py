@@ -48,7 +48,9 @@ CONFIG_KEY = "config.json"
 ADMIN_PORT = 19000
 AGENT_PORT = 9100
 MESH_PORT = 20000
-FIRST_IMPORT_PORT = 21000
+IMPORT_PORTS = range(21000, 32768)
+"""The ports at which proxies accept the calls to imports. They end below Linux's ephemeral ports."""
+
 TUNNEL_PORT = 19001
 """The port on loopback at which Envoy routes the agent's polls and test tunnels."""
 
