@@ -2,7 +2,6 @@
 
 import ast
 import http.client
-import queue
 import threading
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from meshkit.base.pod import pod_server
 from meshkit.base.process import threads
 from meshkit.cli import output_filter
 from meshkit.clusters import concurrent_calls, session
+from meshkit.lab.lab_processes import wait_until
 
 SOURCE = Path(threads.__file__).parents[2]
 STORES_EXCEPTIONS = {"ThreadPoolExecutor", "ProcessPoolExecutor", "Future", "ensure_future", "create_task"}
@@ -102,16 +102,14 @@ def test_pool_keeps_exception_of_its_block(caplog):
 
 def test_bug_after_deadline_is_reported(caplog):
     returned = threading.Event()
-    started = queue.SimpleQueue()
 
     def crash_late():
-        started.put(threading.current_thread())
         returned.wait()
         raise KeyError
 
     _, errors = concurrent_calls.call_all({"late": crash_late}, 0)
     returned.set()
-    started.get().join()
+    wait_until(lambda: bool(caplog.records), 10, "the report", poll_s=0.01)
     assert (list(errors), list_logged(caplog)) == (["late"], [KeyError])
 
 
