@@ -15,6 +15,7 @@ from hashicorp.given import given
 import suites
 from meshkit import __version__
 from meshkit.base.errors import MeshkitError
+from meshkit.mesh.consul import versions
 from meshkit.mesh.federation.charts.official import chart_versions
 
 ROOT = Path(__file__).parents[1]
@@ -112,6 +113,6 @@ def test_official_chart_has_default_version_in_kind_clusters():
     settings = given(find_step("official-chart.yaml", "kind", "scripts/test-official")["env"])
 
     assert settings
-    assert settings.chart == chart_versions.REPOSITORY
+    assert settings.chart == versions.CHART_REPOSITORY
     assert settings.contexts == ("kind-aks", "kind-eks")
     assert settings.version == chart_versions.DEFAULT

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from federation.mesh import Mesh, wait_for
 
-from meshkit.mesh.federation.charts.official.gateway_api import GROUP
+from meshkit.mesh.federation.charts.official.custom_resources import GATEWAY_GROUP
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -21,9 +21,12 @@ POLICY = "standard-channel-only"
 
 
 def create_crd(plural: str, kind: str, version: str) -> dict[str, Any]:
-    metadata = {"name": f"{plural}.{GROUP}", "annotations": {"api-approved.kubernetes.io": "unapproved, a test"}}
+    metadata = {
+        "name": f"{plural}.{GATEWAY_GROUP}",
+        "annotations": {"api-approved.kubernetes.io": "unapproved, a test"},
+    }
     served = {"name": version, "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
-    spec = {"group": GROUP, "scope": "Cluster", "names": {"plural": plural, "kind": kind}, "versions": [served]}
+    spec = {"group": GATEWAY_GROUP, "scope": "Cluster", "names": {"plural": plural, "kind": kind}, "versions": [served]}
     crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
     return crd | {"metadata": metadata, "spec": spec}
 
@@ -67,11 +70,11 @@ def test_policy_denies_crd_of_chart_until_standard_crds_exist(unfederated: Mesh,
     wait_for(lambda: not lab.kubectl(context, *attempt, text=tcp, check=False), "the policy's effect")
 
     said = lab.meshkit(*command, check=False).stderr
-    assert f"the cluster refuses the CRD tcproutes.{GROUP}" in said
+    assert f"the cluster refuses the CRD tcproutes.{GATEWAY_GROUP}" in said
     assert POLICY in said
     assert "install the standard CRDs" in said
 
     lab.apply(context, "default", *create_standard_crds())
-    wait_for(lambda: f"{GROUP}/" in lab.kubectl(context, "api-versions"), "the API group")
+    wait_for(lambda: f"{GATEWAY_GROUP}/" in lab.kubectl(context, "api-versions"), "the API group")
     assert "using the cluster's CRDs of the Gateway API" in lab.meshkit(*command).stderr
     assert "tcproutes" not in lab.kubectl(context, "get", "crd")

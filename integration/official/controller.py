@@ -17,6 +17,7 @@ from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.federation.charts.official import entry_resources
 
 TURN_S = 0.1
+FINALIZER = f"finalizers.{entry_resources.GROUP}"
 
 
 @contextmanager
@@ -43,7 +44,7 @@ def _turn(kube: Kube, store: Store, datacenter: str) -> None:
         for item in kube.list(kind):
             resource = {**item, "kind": kind}
             if not item["metadata"].get("finalizers"):
-                _patch(kube, resource, {"metadata": {"finalizers": [entry_resources.FINALIZER]}})
+                _patch(kube, resource, {"metadata": {"finalizers": [FINALIZER]}})
             outcome = reconcile(resource, store, datacenter)
             if outcome.condition:
                 now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

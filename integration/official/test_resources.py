@@ -34,7 +34,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 ALLOW, DENY = Intention("web", "api", "allow"), Intention("web", "api", "deny")
 KIND = "ServiceIntentions"
 NAMES = ("*", "api", "Api", "a_b", "a.b", "any", "x" * 200, "-a", "é")
-HELD = {"finalizers": [entry_resources.FINALIZER]}
+HELD = {"finalizers": [controller.FINALIZER]}
 
 
 @dataclass(frozen=True)

@@ -29,8 +29,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import default_settings
 from meshkit.mesh.federation.install import release_objects
 from meshkit.mesh.federation.mesh_yaml import mesh_file
-from meshkit.mesh.federation.state_directory import AUTHORITY, SECRETS, State
-from meshkit.mesh.federation.state_files import FederationSecrets
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import AUTHORITY, SECRETS, FederationSecrets
 from meshkit.mesh.federation.steps import preflight_step
 from meshkit.mesh.pki.secret_types import GossipKey
 

@@ -25,7 +25,8 @@ from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import default_settings, federation_lookup
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state_directory import AUTHORITY, IDENTITY, FederationIdentity, State
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import AUTHORITY, IDENTITY, FederationIdentity
 from meshkit.mesh.pki.authority import examine_key
 from meshkit.services.exports import export_installation
 from meshkit.services.expose import proxy_installation, proxy_namespaces

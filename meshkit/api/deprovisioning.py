@@ -19,7 +19,8 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
-from meshkit.mesh.federation.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import FederationIdentity
 from meshkit.provision.clouds import LAB
 from meshkit.provision.cluster_losses import Losses, UnplannedError, require
 from meshkit.provision.cluster_records import Plan, Record

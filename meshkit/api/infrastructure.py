@@ -15,7 +15,8 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.mesh_yaml import mesh_file
 from meshkit.mesh.federation.mesh_yaml.mesh_file import MeshFile
-from meshkit.mesh.federation.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import FederationIdentity
 from meshkit.provision import tofu_configuration
 from meshkit.provision.cloud_provider import CloudProvider
 from meshkit.provision.clouds import CLOUDS

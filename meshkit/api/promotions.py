@@ -16,8 +16,7 @@ from meshkit.base.model.federation import Federation
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import federation_lock, node_loss, runner, state_directory
 from meshkit.mesh.federation.backup_archive import read_backup
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
-from meshkit.mesh.federation.backup_creation import STEP_WITHOUT_PRUNING
+from meshkit.mesh.federation.backup_creation import BACKUP, BACKUP_WITHOUT_PRUNING
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.desired import federation_lookup
@@ -144,7 +143,7 @@ def _create_first_steps(course: Course, after: Federation) -> list[Step[Context]
     """Return the steps up to the handover."""
     first = []
     if course.before.promotion is None:
-        first = [STEP_WITHOUT_PRUNING] if course.promotion.is_forced else [CHECK, BACKUP]
+        first = [BACKUP_WITHOUT_PRUNING] if course.promotion.is_forced else [CHECK, BACKUP]
     if course.needs_preparation:
         first += promotion_steps.create_preparation(course.promotion)
     return [*first, promotion_steps.create_handover(after, is_committed=course.is_committed)]

@@ -13,7 +13,7 @@ from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import federation_lock, mesh_manifests, node_loss, runner, state_directory
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.backup_creation import BACKUP
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import teardown

@@ -18,7 +18,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.federation import backup_archive, runner
-from meshkit.mesh.federation.backup_creation import KEPT, STEP
+from meshkit.mesh.federation.backup_creation import BACKUP, KEPT
 from meshkit.mesh.federation.rotation import gossip_rotation
 from meshkit.mesh.federation.state_directory import State
 
@@ -255,7 +255,7 @@ def test_state_directory_is_restored_on_another_machine(
 
 
 def test_automatic_backup_needs_no_passphrase(meshkit: Meshkit, mesh: FakeFederation) -> None:
-    runner.run(mesh.context(), (STEP,))
+    runner.run(mesh.context(), (BACKUP,))
     (path,) = (mesh.state.path / "backups").glob("*.backup")
     assert "federation mesh, saved on 2026-01-01" in meshkit("backup", "inspect", str(path)).out
 
@@ -263,7 +263,7 @@ def test_automatic_backup_needs_no_passphrase(meshkit: Meshkit, mesh: FakeFedera
 def test_automatic_backup_can_be_restored_with_encrypted_ca_key(
     meshkit: Meshkit, mesh: FakeFederation, tmp_path: Path
 ) -> None:
-    runner.run(mesh.context(), (STEP,))
+    runner.run(mesh.context(), (BACKUP,))
     (path,) = (mesh.state.path / "backups").glob("*.backup")
     (tmp_path / "ca-passphrase").write_text("correct horse\n")
     result = meshkit("restore", str(path), "--yes", "--ca-passphrase-file", str(tmp_path / "ca-passphrase"))
@@ -322,7 +322,7 @@ def test_restore_can_be_undone(meshkit: Meshkit, mesh: FakeFederation, file: str
 
 def test_restore_keeps_the_oldest_backup_that_it_reads(meshkit: Meshkit, mesh: FakeFederation) -> None:
     for _ in range(KEPT):
-        runner.run(mesh.context(), (STEP,))
+        runner.run(mesh.context(), (BACKUP,))
     before = {path: path.read_bytes() for path in list_stored(mesh)}
     assert meshkit("restore", str(min(before)), "--yes").code == 0
     assert {path: path.read_bytes() for path in before} == before

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from meshkit.mesh.federation import backup_archive, runner
-from meshkit.mesh.federation.backup_creation import KEPT, STEP, create_backup
+from meshkit.mesh.federation.backup_creation import BACKUP, KEPT, create_backup
 from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.federation.state_files import is_intact
 from meshkit.mesh.pki.authority import combine_copies, examine_key
@@ -114,7 +114,7 @@ def test_rotation_stops_with_damaged_key(meshkit, mesh):
 
 @pytest.mark.parametrize("fix", ["ca import", "rotate ca"])
 def test_check_reports_damaged_key_and_its_hint_works(meshkit, mesh, fix):
-    runner.run(mesh.context(), (STEP,))
+    runner.run(mesh.context(), (BACKUP,))
     (backup,) = (mesh.state.path / "backups").glob("*.backup")
     file = cut(mesh)
     found = check(meshkit)
@@ -169,7 +169,7 @@ def test_last_backup_with_good_key_is_never_pruned(mesh, loss):
     for content in (good, good, *[bad] * (KEPT + 1)):
         file.write_bytes(content)
         mesh.clock.advance(1)
-        runner.run(mesh.context(state=State("mesh")), (STEP,))
+        runner.run(mesh.context(state=State("mesh")), (BACKUP,))
     folder = mesh.state.path / "backups"
     key = (folder / "passphrase").read_bytes()
     kept = [

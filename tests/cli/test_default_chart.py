@@ -39,7 +39,7 @@ def federate(meshkit, arguments):
 
 def read_consul_versions(world):
     found = (cluster.get(Ref("StatefulSet", "consul-server", "consul")) for cluster in world.clusters.values())
-    return {mesh_images.get_server_version(each["spec"]["template"]["spec"]["containers"]) for each in found}
+    return {mesh_images.get_server_version(each) for each in found}
 
 
 def ask_for_sidecar(world):

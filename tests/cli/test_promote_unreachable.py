@@ -95,7 +95,7 @@ def test_changes_of_other_machines_survive(team):
 
 
 def test_unfinished_rotation_does_not_block_the_replacement(team):
-    team.stop_before("rotate tokens", token_rotation.workloads, "restart")
+    team.stop_before("rotate tokens", token_rotation.mesh_workloads, "restart")
     assert "meshkit rotate tokens" in team.fail("promote eks --yes")
     team.lose("aks")
     team.run(FORCE)

@@ -1,4 +1,4 @@
-"""Describe invalid values and unknown names in error messages."""
+"""Describe invalid values, unknown names and long lists in messages."""
 
 from __future__ import annotations
 
@@ -29,3 +29,9 @@ def describe_unknown(name: str, known: Sequence[str], what: str = "key") -> str:
     """Return a message for an unknown name, with the most similar known name or all known names."""
     near = difflib.get_close_matches(name, known, n=1)
     return f"unknown {what}, " + (f"did you mean {near[0]}?" if near else f"expected one of {', '.join(known)}")
+
+
+def format_names(names: Sequence[str], shown: int) -> str:
+    """Return text with the first ``shown`` names and the number of further names."""
+    more = f" and {len(names) - shown} more" if len(names) > shown else ""
+    return f"{', '.join(names[:shown])}{more}"

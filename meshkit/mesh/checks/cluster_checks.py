@@ -82,8 +82,8 @@ CLUSTER_CHECKS = (
 
 
 NOUNS: dict[ReplicaGroup, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
-SERVERS: tuple[ReplicaGroup, ...] = ("servers",)
-REPLICAS: tuple[ReplicaGroup, ...] = ("gateways", "proxies")
+SERVER_GROUPS: tuple[ReplicaGroup, ...] = ("servers",)
+REPLICA_GROUPS: tuple[ReplicaGroup, ...] = ("gateways", "proxies")
 SERVERS_FIRST = "first run at least three ready servers, so that one can move. List them: "
 
 
@@ -139,7 +139,7 @@ SPREADING = (
         fact="the Consul servers don't all share a node or a zone",
         fix="delete one server's pod, and its claim if the volume is zonal. Find them with: "
         "{kubectl} get pods,pvc -l component=server -o wide",
-        detect=partial(_find_crowded, SERVERS),
+        detect=partial(_find_crowded, SERVER_GROUPS),
         needs="cluster",
         severity="warning",
         applies=_has_nodes,
@@ -150,7 +150,7 @@ SPREADING = (
         fact="the mesh gateways, and the proxies of each namespace, don't all share a node or a zone",
         fix="delete one pod, so that the scheduler places it elsewhere. Find the gateways with: "
         "{kubectl} get pods -l component=mesh-gateway -o wide",
-        detect=partial(_find_crowded, REPLICAS),
+        detect=partial(_find_crowded, REPLICA_GROUPS),
         needs="cluster",
         severity="warning",
         applies=_has_nodes,

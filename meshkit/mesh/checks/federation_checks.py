@@ -1,4 +1,4 @@
-"""List the checks of Consul and its clusters. ``health.catalog`` adds those that need more than their state."""
+"""List the checks of Consul and its clusters. ``diagnosis.health`` adds those that need more than their state."""
 
 from meshkit.base.model.federation_state import FederationState
 from meshkit.mesh.checks import cluster_checks, link_checks, primary_checks, server_checks, trust_checks

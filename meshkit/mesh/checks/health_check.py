@@ -12,6 +12,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Generic, Literal, TypeVar
 
 from meshkit.base import denials
@@ -69,28 +70,16 @@ def run(state: S, checks: Sequence[Check[S]]) -> tuple[CheckResult, ...]:
 
 def create_result(state: S, check: Check[S], problems: Sequence[Problem]) -> CheckResult:
     """Return the result of a check, with the verdict and the hint of its worst problem."""
+    create = partial(CheckResult, check.category, check=check.fact, code=check.code)
     if problems:
         ordered = sorted(problems, key=lambda each: WORST_FIRST.index(get_verdict(check, each)))
         named = [replace(each, text=f"{each.subject}: {each.text}") if each.subject else each for each in ordered]
-        return CheckResult(
-            check.category,
-            check=check.fact,
-            verdict=get_verdict(check, ordered[0]),
-            detail=join_texts(named),
-            hint=fill_fix(ordered[0].fix or check.fix, ordered, state),
-            code=check.code,
-        )
+        hint = fill_fix(ordered[0].fix or check.fix, ordered, state)
+        return create(verdict=get_verdict(check, ordered[0]), detail=join_texts(named), hint=hint)
     if unreadable := [dc.name for dc in state.datacenters if not _is_readable(dc, check.needs)]:
         detail = f"could not be checked in {', '.join(unreadable)}"
-        return CheckResult(
-            check.category,
-            check=check.fact,
-            verdict="skip",
-            detail=detail,
-            hint="first fix the failed checks above",
-            code=check.code,
-        )
-    return CheckResult(check.category, check=check.fact, verdict="pass", detail="", hint="", code=check.code)
+        return create(verdict="skip", detail=detail, hint="first fix the failed checks above")
+    return create(verdict="pass", detail="", hint="")
 
 
 def get_verdict(check: Check[Any], problem: Problem) -> Verdict:

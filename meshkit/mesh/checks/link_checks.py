@@ -79,7 +79,7 @@ PUBLIC_GATEWAYS = Check(
     detect=_find_exposed,
     needs="cluster",
 )
-"""Not in CHECKS, because waiting doesn't change the address, and it must not block the rotation of secrets."""
+"""Not in GATEWAY_CHECKS, because waiting doesn't change the address, and it must not block the rotation of secrets."""
 
 GATEWAY_LIMITS = Check(
     code="gateway_limit_reached",
@@ -92,7 +92,7 @@ GATEWAY_LIMITS = Check(
     severity="warning",
     codes=frozenset({"connection_limit"}),
 )
-"""Not in CHECKS, because ``observe`` doesn't read the gateways' counters."""
+"""Not in GATEWAY_CHECKS, because ``observe`` doesn't read the gateways' counters."""
 
 GATEWAY_CHECKS = (
     Check(

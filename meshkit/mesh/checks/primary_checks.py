@@ -8,8 +8,9 @@ its failover datacenters, and an intention must allow connections to it.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 
-from meshkit.base.model.federation_state import ConsulState, FederationState
+from meshkit.base.model.federation_state import ConsulState, FederationState, ServiceFailover
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.mesh.checks import health_check, link_checks
 from meshkit.mesh.checks.health_check import Check
@@ -141,18 +142,17 @@ SETTINGS_CHECKS = (
 )
 
 
-def _find_view(state: FederationState) -> tuple[str, ConsulState] | None:
-    """Return the name and Consul state of a readable datacenter. All datacenters have the same failover settings."""
-    found = [dc for dc in sorted(state.datacenters, key=lambda dc: not dc.primary) if dc.consul]
-    return (found[0].name, found[0].consul) if found and found[0].consul else None
+def _list_failovers(state: FederationState) -> Iterator[tuple[str, ConsulState, ServiceFailover]]:
+    """Yield each failover with the name and state of one readable datacenter. All datacenters have the same ones."""
+    for dc in sorted(state.datacenters, key=lambda dc: not dc.primary):
+        if dc.consul:
+            yield from ((dc.name, dc.consul, failover) for failover in dc.consul.failovers)
+            return
 
 
 def _find_missing_targets(state: FederationState) -> Problems:
-    if not (found := _find_view(state)):
-        return
-    name, view = found
     datacenters = {dc.name: dc for dc in state.datacenters}
-    for failover in view.failovers:
+    for name, _, failover in _list_failovers(state):
         for target in failover.datacenters:
             if target not in datacenters:
                 text = f"{failover.service} fails over to the unknown datacenter {target}"
@@ -164,22 +164,16 @@ def _find_missing_targets(state: FederationState) -> Problems:
                 yield Problem(text, target, names={"service": failover.service})
 
 
-def _find_denied(state: FederationState) -> Problems:
-    if not (found := _find_view(state)):
-        return
-    name, view = found
-    for failover in view.failovers:
+def _find_denied_failovers(state: FederationState) -> Problems:
+    for name, view, failover in _list_failovers(state):
         if not {failover.service, ANY} & view.accessible:
             yield Problem(
                 f"no intention allows connections to {failover.service}", name, names={"service": failover.service}
             )
 
 
-def _find_incomplete(state: FederationState) -> Problems:
-    if not (found := _find_view(state)):
-        return
-    name, view = found
-    for failover in view.failovers:
+def _find_incomplete_failovers(state: FederationState) -> Problems:
+    for name, _, failover in _list_failovers(state):
         if not failover.managed:
             text = f"{failover.service} does not fail over if the gateway or network of a datacenter fails"
             yield Problem(text, name, names={"service": failover.service})
@@ -200,7 +194,7 @@ FAILOVER_CHECKS = (
         category="failover",
         fact="intentions allow connections to services with failover",
         fix="create an intention: meshkit allow SOURCE {service}",
-        detect=_find_denied,
+        detect=_find_denied_failovers,
         severity="warning",
     ),
     Check(
@@ -208,7 +202,7 @@ FAILOVER_CHECKS = (
         category="failover",
         fact="requests fail over if a datacenter is unreachable",
         fix="remove Failover from the service-resolver, then run: meshkit failover {service} --to nearest",
-        detect=_find_incomplete,
+        detect=_find_incomplete_failovers,
         severity="warning",
     ),
 )

@@ -110,7 +110,7 @@ def describe_volume(datacenter: str, volume: FullVolume) -> Problem:
     return Problem(f"{datacenter}: the volume of {volume.pod} {state}", datacenter, fix=fix)
 
 
-def _find_full(state: FederationState) -> Problems:
+def _find_full_volumes(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.volumes_error:
             text = f"could not check the servers' volumes: {dc.volumes_error}"
@@ -124,7 +124,7 @@ FULL_VOLUMES = Check(
     category="servers",
     fact="no Consul server reports a full volume",
     fix=VOLUME_FIX,
-    detect=_find_full,
+    detect=_find_full_volumes,
     needs="cluster",
 )
 
@@ -134,10 +134,10 @@ NEW_LAB = "destroy the lab, and create a new one with a newer Consul: meshkit la
 
 def _find_vulnerable_consul(state: FederationState) -> Problems:
     for dc in state.datacenters:
-        yield from _find_in_datacenter(dc)
+        yield from _find_consul_vulnerabilities(dc)
 
 
-def _find_in_datacenter(dc: DatacenterState) -> Problems:
+def _find_consul_vulnerabilities(dc: DatacenterState) -> Problems:
     """Yield an error for each vulnerability that leaks secrets. Without any, yield one warning for the others."""
     found = [
         *(
@@ -181,27 +181,27 @@ def _find_vulnerable_envoys(state: FederationState) -> Problems:
             )
             if len(found) > 1:
                 text += f", and {len(found) - 1} more"
-            wanted = max(_choose_version(dc, envoy), versions.find_latest_envoy(fix), key=parse)
-            yield Problem(text, dc.name, fix=_format_replacement(dc, envoy, wanted))
+            wanted = max(_choose_envoy(dc, envoy), versions.find_latest_envoy(fix), key=parse)
+            yield Problem(text, dc.name, fix=_format_image_hint(dc, envoy, wanted))
 
 
 def _find_unsupported_envoys(state: FederationState) -> Problems:
     for dc in state.datacenters:
         for envoy in dc.envoys:
             why = versions.explain_end_of_envoy_support(envoy.version, state.seen_at.date())
-            if why and (hint := _find_newer_series(state, dc, envoy)):
+            if why and (hint := _find_newer_envoy(state, dc, envoy)):
                 yield Problem(f"{_describe_envoy(dc, envoy)}, {why}", dc.name, fix=hint)
 
 
-def _find_newer_series(state: FederationState, dc: DatacenterState, envoy: EnvoyState) -> str:
+def _find_newer_envoy(state: FederationState, dc: DatacenterState, envoy: EnvoyState) -> str:
     """Return the hint for getting a newer series, or an empty string if meshkit has none to offer."""
     today = state.seen_at.date()
-    chosen = _choose_version(dc, envoy)
+    chosen = _choose_envoy(dc, envoy)
     if parse_series(envoy.version) < parse_series(chosen):
-        return _format_replacement(dc, envoy, chosen)
+        return _format_image_hint(dc, envoy, chosen)
     if parse_series(envoy.version) > parse_series(chosen):
         supported = versions.find_oldest_supported_envoy(today)
-        return _format_replacement(dc, envoy, supported) if envoy.setting and supported else ""
+        return _format_image_hint(dc, envoy, supported) if envoy.setting and supported else ""
     if envoy.role == "proxy" or envoy.setting or _has_fixed_consul(dc):
         return ""
     is_outdated = bool(dc.consul_version) and parse_series(dc.consul_version) < parse_series(versions.NEWEST)
@@ -212,7 +212,7 @@ def _has_supported_envoy(consul: str, today: date) -> bool:
     return not versions.explain_end_of_envoy_support(versions.choose_envoy(consul), today)
 
 
-def _choose_version(dc: DatacenterState, envoy: EnvoyState) -> str:
+def _choose_envoy(dc: DatacenterState, envoy: EnvoyState) -> str:
     """Return the version that meshkit installs unless the user names an image."""
     return versions.ENVOY_FOR_PROXIES if envoy.role == "proxy" else versions.choose_envoy(dc.consul_version)
 
@@ -221,7 +221,7 @@ def _describe_envoy(dc: DatacenterState, envoy: EnvoyState) -> str:
     return f"{dc.name}: {SUBJECTS[envoy.role]} runs Envoy {envoy.version}"
 
 
-def _format_replacement(dc: DatacenterState, envoy: EnvoyState, version: str) -> str:
+def _format_image_hint(dc: DatacenterState, envoy: EnvoyState, version: str) -> str:
     """Return the hint for replacing an image. The user's image keeps its registry and its variant."""
     if not envoy.setting:
         return INSTALL

@@ -68,6 +68,18 @@ def refer_to_token(name: str) -> dict[str, str]:
     return {"secretName": TOKENS[name], "secretKey": "token"}
 
 
+def nest_values(flat: Mapping[str, Any]) -> Values:
+    """Return nested values for dotted paths."""
+    values: Values = {}
+    for path, value in flat.items():
+        *parents, key = path.split(".")
+        inner = values
+        for parent in parents:
+            inner = inner.setdefault(parent, {})
+        inner[key] = value
+    return values
+
+
 def enable_metrics(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the user's values with the metrics of gateways and servers enabled, unless these values disable them."""
     switches = {"enabled": True, "enableAgentMetrics": True}

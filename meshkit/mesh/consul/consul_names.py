@@ -41,6 +41,8 @@ SERVER_API = "consul-server-api"
 HTTPS_PORT = 8501
 OFFICIAL_GRPC_PORT = 8502
 
+SERVER_CONTAINER = "consul"
+
 SERVER_SELECTOR = "app=consul,component=server"
 GATEWAY_SELECTOR = "app=consul,component=mesh-gateway"
 INJECTOR_SELECTOR = "app=consul,component=connect-injector"
@@ -57,6 +59,8 @@ CONTROLLER_LOCK = "consul-controller-lock"
 
 INJECTOR_PORT = 8080
 """The pod port on which API servers call the injector's webhooks. The chart has no value for it."""
+
+WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 
 NETWORK_TEST = "meshkit-network-test"
 """The name of the webhook configuration with which preflight tests ``INJECTOR_PORT``."""

@@ -17,6 +17,8 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Any
 
+from meshkit.base.kubernetes import get_value
+
 Document = Mapping[str, Any]
 
 ROUTE_TIMEOUT = "route timeout"
@@ -93,7 +95,7 @@ def parse_listeners(listeners: Sequence[Document], routes: Document) -> tuple[Li
 
 
 def _parse_listener(listener: Document, tables: Mapping[str, Document]) -> Iterator[Listener]:
-    port = int(_get(listener, "address", "socket_address", "port_value") or 0)
+    port = int(get_value(listener, "address.socket_address.port_value") or 0)
     is_public = str(listener.get("name", "")).startswith("public_listener")
     for chain in listener.get("filter_chains") or ():
         for entry in chain.get("filters") or ():
@@ -104,12 +106,12 @@ def _parse_listener(listener: Document, tables: Mapping[str, Document]) -> Itera
                 timeouts = _parse_timeouts({TCP_IDLE_TIMEOUT: config.get("idle_timeout")})
                 yield Listener(port, f"tcp.{prefix}.", is_public, timeouts=timeouts)
             elif kind == "HttpConnectionManager":
-                table = config.get("route_config") or tables.get(_get(config, "rds", "route_config_name"), {})
+                table = config.get("route_config") or tables.get(get_value(config, "rds.route_config_name"), {})
                 filters = tuple(str(each.get("name", "")) for each in config.get("http_filters") or ())
                 limits = {
                     ROUTE_IDLE_TIMEOUT: config.get("stream_idle_timeout"),
                     REQUEST_TIMEOUT: config.get("request_timeout"),
-                    MAX_DURATION: _get(config, "common_http_protocol_options", "max_stream_duration"),
+                    MAX_DURATION: get_value(config, "common_http_protocol_options.max_stream_duration"),
                 }
                 yield Listener(
                     port,
@@ -130,8 +132,8 @@ def _parse_route(route: Document) -> Route:
     limits = {
         ROUTE_TIMEOUT: action.get("timeout"),
         ROUTE_IDLE_TIMEOUT: action.get("idle_timeout"),
-        PER_TRY_TIMEOUT: _get(action, "retry_policy", "per_try_timeout"),
-        MAX_DURATION: _get(action, "max_stream_duration", "max_stream_duration"),
+        PER_TRY_TIMEOUT: get_value(action, "retry_policy.per_try_timeout"),
+        MAX_DURATION: get_value(action, "max_stream_duration.max_stream_duration"),
     }
     return Route(route.get("match") or {}, _parse_timeouts(limits))
 
@@ -144,12 +146,6 @@ def parse_duration(text: Any) -> float:
     """Parse a protobuf duration such as ``0.020s``. Return 0 if it is invalid."""
     found = re.fullmatch(r"(\d+(?:\.\d+)?)s", str(text))
     return float(found[1]) if found else 0.0
-
-
-def _get(document: Any, *keys: str) -> Any:
-    for key in keys:
-        document = (document or {}).get(key)
-    return document
 
 
 REQUEST_S = 3.0
@@ -429,11 +425,10 @@ def parse_clusters(statuses: Document, configured: Document) -> dict[str, EnvoyC
 
 
 def _parse_cluster(status: Document, settings: Document) -> EnvoyCluster:
-    thresholds: Any = (settings.get("circuit_breakers") or {}).get("thresholds") or ({},)
     return EnvoyCluster(
         str(status["name"]),
         endpoints=tuple(_parse_endpoint(host) for host in status.get("host_statuses") or ()),
-        max_connections=get_limit(status, "max_connections") or int(thresholds[0].get("max_connections") or 0),
+        max_connections=get_limit(status, "max_connections") or get_limit(settings, "max_connections"),
         connect_timeout_s=float(str(settings.get("connect_timeout", "5s")).removesuffix("s")),
     )
 

@@ -8,7 +8,7 @@ come from their default registries or from a mirror. For example, a mirror provi
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from meshkit.base.kubernetes import Manifest, get_value
@@ -16,6 +16,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import EnvoyRole, EnvoyState
 from meshkit.clusters.programs.python_image import PYTHON
 from meshkit.mesh.consul import versions
+from meshkit.mesh.consul.common_values import Values
+from meshkit.mesh.consul.consul_names import SERVER_CONTAINER
 
 _ENVOY = "envoyproxy/envoy"
 
@@ -27,7 +29,6 @@ PROXY_ENVOY = f"{_ENVOY}:v{versions.ENVOY_FOR_PROXIES}"
 """The image for the proxies of exposures."""
 
 DEFAULT = "docker.io"
-Values = dict[str, Any]
 
 
 TAG = re.compile(r"(?P<prefix>v?)(?:latest|\d+(?:\.\d+)*(?:-(?:alpha|beta|rc)\.?\d+)?)(?P<variant>-.+)?")
@@ -74,9 +75,10 @@ def get_version(image: str) -> str:
     return tag if colon and name and "/" not in tag else ""
 
 
-def get_server_version(containers: Sequence[Mapping[str, Any]]) -> str:
-    """Return the version of the Consul image among a server pod's containers, or an empty string."""
-    found = next((container for container in containers if container["name"] == "consul"), containers[0])
+def get_server_version(servers: Manifest) -> str:
+    """Return the version of the Consul image in the servers' StatefulSet, or an empty string."""
+    containers = servers["spec"]["template"]["spec"]["containers"]
+    found = next((container for container in containers if container["name"] == SERVER_CONTAINER), containers[0])
     return get_version(str(found.get("image", "")))
 
 

@@ -11,6 +11,7 @@ import yaml
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.yaml import yaml_loader
+from meshkit.mesh.consul.common_values import nest_values
 
 OS_LABEL = "kubernetes.io/os"
 LINUX = {OS_LABEL: "linux"}
@@ -41,13 +42,7 @@ class Placement:
 
 def create_values(parts: Sequence[str]) -> dict[str, Any]:
     """Return Helm values that keep these parts off Windows nodes. Both charts take the selector as a string."""
-    values: dict[str, Any] = {}
-    for part in parts:
-        inner = values
-        for key in part.split("."):
-            inner = inner.setdefault(key, {})
-        inner["nodeSelector"] = f"{OS_LABEL}: linux"
-    return values
+    return nest_values({f"{part}.nodeSelector": f"{OS_LABEL}: linux" for part in parts})
 
 
 def get_probe_values(datacenter: Datacenter) -> dict[str, Any]:

@@ -55,17 +55,19 @@ TAG_BYTES = 16
 MAX_BYTES = 32 * GIB
 """The limit of a backup's size. One message of GCM can have almost 64 GiB (NIST SP 800-38D)."""
 
-Derivation = Callable[[bytes], bytes]
-"""A function that returns the key for a salt, from one passphrase."""
+KEY_BYTES = 32
+SCRYPT = {"n": 2**17, "r": 8, "p": 1}
+"""The scrypt parameters that OWASP recommends. Deriving a key takes 128 MiB of memory."""
+
 
 _TAR_MAGIC = slice(257, 262)
 
 
-def encrypt(chunks: Iterable[bytes], derive: Derivation) -> Iterator[bytes]:
+def encrypt(chunks: Iterable[bytes], passphrase: bytes) -> Iterator[bytes]:
     """Yield the content of a backup file. Raise MeshkitError if it exceeds the limit."""
     salt = os.urandom(SALT_BYTES)
     nonce = os.urandom(NONCE_BYTES)
-    cipher = Cipher(algorithms.AES(derive(salt)), modes.GCM(nonce)).encryptor()
+    cipher = Cipher(algorithms.AES(_derive_key(passphrase, salt)), modes.GCM(nonce)).encryptor()
     cipher.authenticate_additional_data(MAGIC)
     yield MAGIC + salt + nonce
     yield from map(cipher.update, _limit(chunks, len(MAGIC + salt + nonce) + TAG_BYTES))
@@ -88,25 +90,25 @@ def check_size(size: int) -> None:
         raise MeshkitError(f"the backup is larger than {format_size(MAX_BYTES)}", hint=hint)
 
 
-def decrypt(file: BinaryIO, derivations: Iterable[Derivation]) -> spool.Content:
+def decrypt(file: BinaryIO, passphrases: Iterable[bytes]) -> spool.Content:
     """Return the verified archive that follows the first line, with the first passphrase that fits.
 
     Raise MeshkitError if no passphrase fits, or the file is damaged or too large.
     """
     try:
-        return spool.collect(_decrypt(file, derivations))
+        return spool.collect(_decrypt(file, passphrases))
     except (InvalidTag, ValueError):
         text = "the passphrase for the backup is wrong, or the file is damaged"
         raise MeshkitError(text, hint="use the passphrase with which you created the backup") from None
 
 
-def _decrypt(file: BinaryIO, derivations: Iterable[Derivation]) -> Iterator[bytes]:
+def _decrypt(file: BinaryIO, passphrases: Iterable[bytes]) -> Iterator[bytes]:
     _check_length(file)
     salt = file.read(SALT_BYTES)
     nonce = file.read(NONCE_BYTES)
     held = file.read(_TAR_MAGIC.stop + TAG_BYTES)
     # The tag is at the end. The archive's first header reveals a wrong passphrase without reading gigabytes.
-    ciphers = (Cipher(algorithms.AES(derive(salt)), modes.GCM(nonce)) for derive in derivations)
+    ciphers = (Cipher(algorithms.AES(_derive_key(each, salt)), modes.GCM(nonce)) for each in passphrases)
     fitting = next((each for each in ciphers if each.decryptor().update(held)[_TAR_MAGIC] == b"ustar"), None)
     if fitting is None:
         raise InvalidTag
@@ -138,9 +140,10 @@ def _limit(chunks: Iterable[bytes], size: int) -> Iterator[bytes]:
         yield chunk
 
 
-KEY_BYTES = 32
-SCRYPT = {"n": 2**17, "r": 8, "p": 1}
-"""The scrypt parameters that OWASP recommends. Deriving a key takes 128 MiB of memory."""
+@lru_cache(maxsize=1)  # a new backup is read again
+def _derive_key(passphrase: bytes, salt: bytes) -> bytes:
+    return Scrypt(salt=salt, length=KEY_BYTES, **SCRYPT).derive(passphrase)
+
 
 INDEX = "backup.json"
 STATE = "state/"
@@ -189,7 +192,7 @@ class Backup:
             **{f"{SNAPSHOTS}{name}": content for name, content in self.snapshots.items()},
             **{f"{FUTURE}{name}": series.dump().encode() for name, series in self.future.items()},
         }
-        return spool.collect(encrypt(_pack(files), partial(_derive_key, passphrase)))
+        return spool.collect(encrypt(_pack(files), passphrase))
 
     @classmethod
     def parse(cls, content: bytes, passphrase: bytes) -> Self:
@@ -203,7 +206,7 @@ class Backup:
         Raise MeshkitError if no passphrase fits, or the backup is damaged, too large or of a newer version.
         """
         check_header(file)
-        content = decrypt(file, (partial(_derive_key, passphrase) for passphrase in passphrases))
+        content = decrypt(file, passphrases)
         try:
             files = _unpack(content)
             index: dict[str, Any] = json.loads(bytes(files[INDEX]))
@@ -237,11 +240,6 @@ def _check_content(backup: Backup) -> None:
         _ = backup.secrets
     except MeshkitError:
         raise ValueError(SECRETS) from None
-
-
-@lru_cache(maxsize=1)  # a new backup is read again
-def _derive_key(passphrase: bytes, salt: bytes) -> bytes:
-    return Scrypt(salt=salt, length=KEY_BYTES, **SCRYPT).derive(passphrase)
 
 
 def _select(files: Mapping[str, spool.Content], prefix: str) -> dict[str, spool.Content]:

@@ -18,16 +18,14 @@ from meshkit.base.files.inputs import read_passphrase
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul import mesh_images
-from meshkit.mesh.consul.consul_names import SERVERS
-from meshkit.mesh.federation import backup_archive, server_certificates
+from meshkit.mesh.federation import backup_archive, mesh_components, server_certificates
 from meshkit.mesh.federation.backup_archive import PASSPHRASE, SERVER_FILE, SUFFIX, Backup, read_backup
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state_directory import AUTHORITY, BACKUPS
+from meshkit.mesh.federation.state_files import AUTHORITY, BACKUPS
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import RESTORE_HINT, examine_key
 
@@ -65,8 +63,8 @@ def create_without_data(context: Context) -> Backup:
 def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, spool.Content]:
     """Return the version of Consul and a snapshot of its data."""
     content = read_snapshot(context, dc)
-    found = context.kube[dc.name].get(Ref("StatefulSet", SERVERS, dc.namespace))
-    return mesh_images.get_server_version(found["spec"]["template"]["spec"]["containers"]) if found else "", content
+    found = mesh_components.SERVERS.read(context, dc)
+    return mesh_images.get_server_version(found) if found else "", content
 
 
 def read_snapshot(context: Context, dc: Datacenter) -> spool.Content:
@@ -150,7 +148,7 @@ def _save_without_pruning(context: Context) -> None:
     store(context, _create_complete(context))
 
 
-STEP = Step(
+BACKUP = Step(
     "backup",
     "saved a backup in the state directory",
     lambda _: (Change("create", "backup in the state directory"),),
@@ -159,8 +157,8 @@ STEP = Step(
 )
 """A step that saves a backup before changes that can't be undone."""
 
-STEP_FOR_NEW_CA = replace(STEP, act=partial(save_automatic_backup, needs_key=False))
+BACKUP_FOR_NEW_CA = replace(BACKUP, act=partial(save_automatic_backup, needs_key=False))
 """The same before a rotation of the CA, which also replaces a damaged key."""
 
-STEP_WITHOUT_PRUNING = replace(STEP, act=_save_without_pruning)
+BACKUP_WITHOUT_PRUNING = replace(BACKUP, act=_save_without_pruning)
 """The same for a command that repairs the federation, and may be reading one of the stored backups."""

@@ -17,10 +17,9 @@ from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.kubernetes import is_ready, kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.node_states import get_lost_node
-from meshkit.mesh.consul.consul_names import DOMAIN, HTTPS_PORT, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import DOMAIN, HTTPS_PORT, SERVER_CONTAINER, SERVER_SELECTOR
 from meshkit.mesh.federation.consul_connections import read_credentials
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.secret_reload import SERVER_CONTAINER
 
 LAUNCHER = ("/bin/sh", "-c", 'eval "$(head -c "$1")"', "meshkit-consul")
 """A command that runs a script from stdin. It needs the script's length, because stdin stays open."""

@@ -10,7 +10,7 @@ normal, and which settings fix the others.
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
@@ -135,6 +135,13 @@ class Context(Session[Datacenter]):
     def limit_to(self, *datacenters: Datacenter) -> Context:
         """Return a context with only these datacenters. Its waits watch pods in their namespaces."""
         return replace(self, federation=replace(self.federation, datacenters=datacenters))
+
+    def select(
+        self, is_selected: Callable[[Datacenter], object], datacenters: Sequence[Datacenter] | None = None
+    ) -> list[Datacenter]:
+        """Return those of the datacenters (default: all) for which a call is true. The calls run at the same time."""
+        found = self.each(is_selected, datacenters)
+        return [dc for dc in (self.clusters if datacenters is None else datacenters) if found[dc.name]]
 
 
 def find_datacenter(context: Context, name: str) -> Datacenter:

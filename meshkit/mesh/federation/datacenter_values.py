@@ -79,10 +79,8 @@ def schedule_values(federation: Federation, datacenter: Datacenter, archive: str
 
 def choose_probe_images(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the probe's image values, from the user's values for Consul or from the mirror."""
-    theirs = datacenter.values.get("global")
+    theirs = mesh_images.get_global(datacenter.values)
     own = get_probe_images(federation, datacenter)
-    if not isinstance(theirs, Mapping):
-        return own
     return own | {key: theirs[name] for key, name in PROBE_IMAGES.items() if theirs.get(name)}
 
 

@@ -24,6 +24,7 @@ from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.base.kubernetes import merge_values
 from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.mesh.consul.consul_names import WEBHOOK_KINDS
 from meshkit.mesh.federation.gitops_rendering import ChartSource, RenderedDatacenter, RenderedRelease, Repository
 from meshkit.mesh.pki.secret_types import REDACTED
 from meshkit.provision.tofu_configuration import escape_template
@@ -194,7 +195,6 @@ def _unpack(source: Path, folder: Path) -> None:
 
 
 ARGOCD_NAMESPACE = "argocd"
-WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 WEBHOOK_CHANGES = (
     ".webhooks[]?.clientConfig.caBundle",
     '.webhooks[]?.namespaceSelector.matchExpressions[]? | select(.key == "control-plane")',

@@ -25,10 +25,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.state_directory import State
 from meshkit.mesh.federation.state_files import TOKEN_NAMES, FederationSecrets
-from meshkit.mesh.keeper import keeper_program
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
-from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 PENDING = "not-created-yet"
@@ -148,13 +146,8 @@ def _render_datacenter(
         datacenter_values.consul_values(federation, datacenter, addresses),
         argocd_values=get_chart(federation).argocd_values,
     )
-    probe = RenderedRelease(
-        PROBE_RELEASE,
-        ChartSource(PROBE_RELEASE, local=mesh_releases.get_probe_chart()),
-        datacenter_values.probe_values(
-            federation, datacenter, agent_program.get_archive_name(), keeper_program.get_archive_name()
-        ),
-    )
+    spec = mesh_releases.create_probe_spec(context, datacenter)
+    probe = RenderedRelease(PROBE_RELEASE, ChartSource(PROBE_RELEASE, local=spec.chart), dict(spec.values))
     return RenderedDatacenter(
         datacenter,
         releases=(consul, probe),

@@ -21,6 +21,7 @@ from meshkit.base.files import formats
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.federation import LIGHT_CHART, Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
+from meshkit.mesh.consul.common_values import nest_values
 from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP, PUBLIC_FLAG
 from meshkit.mesh.federation.state_files import DAMAGE, FederationIdentity
 
@@ -117,7 +118,7 @@ class PublicCopy:
 
 def create_public_data(identity: FederationIdentity, rotations: Sequence[str]) -> dict[str, str]:
     """Return the keys to add to a marker."""
-    return {STATE_KEY: _dump(identity), ROTATIONS_KEY: json.dumps(rotations)}
+    return {STATE_KEY: _dump_public(identity), ROTATIONS_KEY: json.dumps(rotations)}
 
 
 def read_public_copy(kube: Kube, namespace: str) -> PublicCopy | None:
@@ -136,13 +137,13 @@ def read_public_copy(kube: Kube, namespace: str) -> PublicCopy | None:
 
 
 @lru_cache(maxsize=2)  # each cluster gets the same text
-def _dump(identity: FederationIdentity) -> str:
-    datacenters = tuple(map(_reduce, identity.federation.datacenters))
+def _dump_public(identity: FederationIdentity) -> str:
+    datacenters = tuple(map(_remove_secrets, identity.federation.datacenters))
     federation = replace(identity.federation, datacenters=datacenters, chart_path="", chart_repo="")
     return json.dumps(json.loads(replace(identity, federation=federation).dump()), separators=(",", ":"))
 
 
-def _reduce(datacenter: Datacenter) -> Datacenter:
+def _remove_secrets(datacenter: Datacenter) -> Datacenter:
     return replace(
         datacenter,
         context="",
@@ -155,14 +156,5 @@ def _reduce(datacenter: Datacenter) -> Datacenter:
 
 
 def _select(values: Mapping[str, Any], paths: Sequence[str]) -> dict[str, Any]:
-    selected: dict[str, Any] = {}
-    for path in paths:
-        value = get_value(values, path)
-        if value is None or isinstance(value, Mapping):
-            continue
-        *parents, key = path.split(".")
-        section = selected
-        for parent in parents:
-            section = section.setdefault(parent, {})
-        section[key] = value
-    return selected
+    found = {path: get_value(values, path) for path in paths}
+    return nest_values({path: each for path, each in found.items() if not isinstance(each, Mapping | None)})

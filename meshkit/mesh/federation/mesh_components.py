@@ -7,7 +7,6 @@ their version of Consul reliably, because their image's tag can differ.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,10 +15,12 @@ from meshkit.base.errors import NotFoundError
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.pod import keeper_addresses
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Member, Ref
-from meshkit.mesh.consul import consul_names, gateway_service
-from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
+from meshkit.mesh.consul import consul_names, gateway_service, versions
+from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR
+
+DRAINING_LABEL = "meshkit.dev/draining"
 
 
 @dataclass(frozen=True)
@@ -35,12 +36,18 @@ class Workload:
     selector: str
     optional: str = ""
 
+    def get_ref(self, datacenter: Datacenter) -> Ref:
+        """Return the reference to the workload in a datacenter."""
+        return Ref(self.kind, self.name, datacenter.namespace)
 
-SERVERS = Workload("StatefulSet", consul_names.SERVERS, title="server", selector=consul_names.SERVER_SELECTOR)
-GATEWAYS = Workload("Deployment", consul_names.GATEWAY, title="mesh gateway", selector=consul_names.GATEWAY_SELECTOR)
-PROBES = Workload(
-    "Deployment", consul_names.PROBE, title="mesh probe", selector=PROBE_SELECTOR, optional=AGENT_CONTAINER
-)
+    def read(self, context: Context, datacenter: Datacenter) -> Manifest | None:
+        """Return the workload's object in a datacenter, or None."""
+        return context.kube[datacenter.name].get(self.get_ref(datacenter))
+
+
+SERVERS = Workload("StatefulSet", consul_names.SERVERS, title="server", selector=SERVER_SELECTOR)
+GATEWAYS = Workload("Deployment", GATEWAY, title="mesh gateway", selector=GATEWAY_SELECTOR)
+PROBES = Workload("Deployment", PROBE, title="mesh probe", selector=PROBE_SELECTOR, optional=AGENT_CONTAINER)
 
 
 def has_object(context: Context, datacenter: Datacenter, kind: str, name: str) -> bool:
@@ -48,7 +55,9 @@ def has_object(context: Context, datacenter: Datacenter, kind: str, name: str) -
     return context.kube[datacenter.name].get(Ref(kind, name, datacenter.namespace)) is not None
 
 
-DRAINING_LABEL = "meshkit.dev/draining"
+def has_probe(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether a datacenter has its mesh probe, which meshkit installs last."""
+    return PROBES.read(context, datacenter) is not None
 
 
 def list_pods(context: Context, datacenter: Datacenter, selector: str) -> list[Manifest]:
@@ -82,5 +91,5 @@ def read_gateway_address(kube: Kube, datacenter: Datacenter, service: Manifest |
 
 def find_oldest_version(members: Iterable[Member], datacenter: str) -> str:
     """Return the oldest version among a datacenter's living servers, or an empty string."""
-    versions = (each.version for each in members if each.datacenter == datacenter and each.status == "alive")
-    return min(versions, key=lambda version: [int(part) for part in re.findall(r"\d+", version)], default="")
+    running = (each.version for each in members if each.datacenter == datacenter and each.status == "alive")
+    return min(running, key=versions.parse, default="")

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, find_difference
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.client_protocols import Manifest
+from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import acl, consul_names, gateway_service
 from meshkit.mesh.federation.state_files import FederationSecrets
 from meshkit.mesh.pki.authority import Series
@@ -145,6 +145,11 @@ def create_future_secret(datacenter: Datacenter, series: Series) -> Manifest:
 def needs_apply(wanted: Manifest, found: Manifest | None) -> bool:
     """Return whether an object is missing or differs. Fields that only ``found`` has are ignored, such as defaults."""
     return found is None or bool(find_difference(wanted, found))
+
+
+def get_ref(manifest: Manifest) -> Ref:
+    """Return the reference to an object that has its kind."""
+    return Ref(manifest["kind"], manifest["metadata"]["name"], manifest["metadata"].get("namespace", ""))
 
 
 def _secret(name: str, datacenter: Datacenter, data: Mapping[str, str], kind: str = "Opaque") -> Manifest:

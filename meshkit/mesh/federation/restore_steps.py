@@ -15,7 +15,6 @@ import json
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note, Progress
 from meshkit.base.files.spool import Content
@@ -25,7 +24,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref, SnapshotTooLargeError
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.consul_names import GATEWAY, PROBE, SERVER_CERT, SERVERS
+from meshkit.mesh.consul.consul_names import SERVER_CERT, SERVERS
 from meshkit.mesh.federation import backup_creation, mesh_components, mesh_manifests, server_certificates
 from meshkit.mesh.federation.backup_archive import Backup
 from meshkit.mesh.federation.charts.chart_choice import get_chart
@@ -89,7 +88,7 @@ def _require_closed_gateway(context: Context) -> tuple[Change, ...]:
     primary = context.federation.primary
     is_new = not mesh_components.has_object(context, primary, "Secret", mesh_manifests.STATE_SECRET)
     if is_new or not mesh_components.has_object(context, primary, "StatefulSet", SERVERS):
-        gateway = context.kube[primary.name].get(Ref("Deployment", GATEWAY, primary.namespace))
+        gateway = mesh_components.GATEWAYS.read(context, primary)
         if gateway is None or gateway["spec"]["replicas"]:
             raise MeshkitError(
                 "can't recover the primary, because GitOps would start its mesh gateway before the data is restored",
@@ -117,7 +116,7 @@ def _install(datacenter: Datacenter, backup: Backup, context: Context) -> None:
     if not _needs_closed_gateway(context.federation, datacenter):
         mesh_releases.install(context, TASK, datacenter, wanted)
     elif not mesh_components.has_object(context, datacenter, "StatefulSet", SERVERS):
-        closed = replace(wanted, values=kubernetes.merge_values(wanted.values, {"meshGateway": {"replicas": 0}}))
+        closed = replace(wanted, values=merge_values(wanted.values, {"meshGateway": {"replicas": 0}}))
         mesh_releases.install(context, TASK, datacenter, closed)
     mesh_workloads.wait_until_ready(context, TASK, datacenter, mesh_components.SERVERS)
 
@@ -127,7 +126,7 @@ def _save_current_data(datacenter: Datacenter, context: Context, *, is_new: bool
 
     Delete no older backup, because it may be the one to restore, or better than this one.
     """
-    context.wait(TASK, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+    _wait_until_writable(context, datacenter)
     backup, errors = backup_creation.create_backup(context)
     snapshots = {name: content for name, content in backup.snapshots.items() if not is_new or name != datacenter.name}
     for name, error in errors.items():
@@ -152,10 +151,10 @@ def _restore(datacenter: Datacenter, backup: Backup, actions: RestoreActions, co
     saved = backup.identity.federation
     if datacenter.primary and (saved.primary.name != datacenter.name or saved.promotion):
         # The snapshot of a secondary lacks the key of the mesh's root CA.
-        context.wait(TASK, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+        _wait_until_writable(context, datacenter)
         context.consul(datacenter.name).close_acl_bootstrap()
         mesh_ca.create_root(context, is_key_lost=True)
-    if mesh_components.has_object(context, datacenter, "Deployment", PROBE):
+    if mesh_components.has_probe(context, datacenter):
         # These pods register their address when they start, and the backup can contain older addresses.
         for workload in chart.pods.restarted_after_restore:
             mesh_workloads.restart(context, TASK, datacenter, workload, reason)
@@ -163,7 +162,7 @@ def _restore(datacenter: Datacenter, backup: Backup, actions: RestoreActions, co
 
 def _mark_revoked_root(context: Context, primary: Datacenter) -> None:
     """Make a rotation due if the backup has brought back a revoked root CA. Proxies need that root until then."""
-    context.wait(TASK, primary.name, lambda: settings_step.find_blocker(context, primary))
+    _wait_until_writable(context, primary)
     root = mesh_ca.get_active_root(context, primary.name)["ID"]
     revoked = dict(read_secrets(context).revoked_roots)
     if revoked.pop(root, None) is not None:
@@ -173,12 +172,12 @@ def _mark_revoked_root(context: Context, primary: Datacenter) -> None:
 
 def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> None:
     # A secondary receives the management token from the primary, also after the restore if the backup has an older one.
-    context.wait(TASK, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+    _wait_until_writable(context, datacenter)
     with get_chart(context.federation).restore.keep_access(context, datacenter, backup.identity.federation):
-        send_snapshot(context, TASK, datacenter, backup.snapshots[datacenter.name])
-        context.wait(TASK, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+        send_snapshot(context, datacenter, backup.snapshots[datacenter.name])
+        _wait_until_writable(context, datacenter)
     consul = context.consul(datacenter.name)
-    servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    servers = mesh_components.SERVERS.read(context, datacenter)
     for number in range(servers["spec"]["replicas"] if servers else 0):
         # Consul rejects servers whose name is registered with another ID. After the restart, they register themselves.
         consul.deregister_node(f"{SERVERS}-{number}")
@@ -200,12 +199,16 @@ def _create_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
     return mesh_releases.create_consul_spec(context, datacenter, mesh_releases.require_gateway_addresses(context))
 
 
+def _wait_until_writable(context: Context, datacenter: Datacenter) -> None:
+    context.wait(TASK, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+
+
 def _revoke_replaced_tokens(context: Context, backup: Backup) -> None:
     replaced = backup.secrets.all_tokens - read_secrets(context).all_tokens
-    delete_tokens(context.consul(context.federation.primary.name), tuple(replaced))
+    delete_tokens(context.consul(context.federation.primary.name), replaced)
 
 
-def send_snapshot(context: Context, task: str, datacenter: Datacenter, snapshot: Content) -> None:
+def send_snapshot(context: Context, datacenter: Datacenter, snapshot: Content) -> None:
     """Replace a datacenter's data. Raise SnapshotTooLargeError if meshkit can't change the servers' settings."""
     try:
         context.consul(datacenter.name).restore_snapshot(snapshot)
@@ -213,10 +216,10 @@ def send_snapshot(context: Context, task: str, datacenter: Datacenter, snapshot:
         release = _create_spec_with_limit(context, datacenter, len(snapshot))
         if release is None:
             raise
-        context.observe(Progress(task, "restarting the servers with a higher limit for requests", datacenter.name))
-        mesh_releases.install(context, task, datacenter, release)
-        mesh_workloads.wait_until_ready(context, task, datacenter, mesh_components.SERVERS)
-        context.wait(task, datacenter.name, lambda: settings_step.find_blocker(context, datacenter))
+        context.observe(Progress(TASK, "restarting the servers with a higher limit for requests", datacenter.name))
+        mesh_releases.install(context, TASK, datacenter, release)
+        mesh_workloads.wait_until_ready(context, TASK, datacenter, mesh_components.SERVERS)
+        _wait_until_writable(context, datacenter)
         context.consul(datacenter.name).restore_snapshot(snapshot)
 
 
@@ -224,7 +227,7 @@ def _create_spec_with_limit(context: Context, datacenter: Datacenter, limit_byte
     """Return Consul's release with another limit, or None if GitOps owns it or the user's settings are a template."""
     if context.federation.gitops:
         return None
-    wanted = mesh_releases.create_consul_spec(context, datacenter, mesh_releases.require_gateway_addresses(context))
+    wanted = _create_spec(context, datacenter)
     try:
         config = json.loads(get_value(wanted.values, "server.extraConfig") or "{}")
     except ValueError:

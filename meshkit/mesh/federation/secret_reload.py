@@ -129,8 +129,6 @@ def _read_digest(kube: Kube, namespace: str, file: MountedFile) -> str | None:
 SYNC_S = 1.0
 """Seconds for the kubelet to update the files of a pod after a change of the pod's annotations."""
 
-SERVER_CONTAINER = "consul"
-
 
 def reload_servers(context: Context, task: str, datacenter: Datacenter) -> None:
     """Make all servers use the certificate and key in their datacenter's Secret, and wait until they do.

@@ -23,14 +23,22 @@ from meshkit.mesh.federation import mesh_manifests
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Authority, Series, compute_series_end, find_series_end
-from meshkit.mesh.pki.certs import DNS_NAME, CertProfile, Sans
+from meshkit.mesh.pki.certs import DNS_NAME, Sans
 
 
-def create_sans(profile: CertProfile, datacenter: Datacenter) -> Sans:
+def create_sans(datacenter: Datacenter) -> Sans:
     """Return the certificate's subject alternative names. Raise MeshkitError if the values contain invalid ones."""
-    base = profile.sans(datacenter=datacenter.name, namespace=datacenter.namespace)
+    base = certs.load_profile("server").sans(datacenter=datacenter.name, namespace=datacenter.namespace)
     added = _read_values(datacenter)
     return Sans(tuple(dict.fromkeys((*base.dns, *added.dns))), tuple(dict.fromkeys((*base.ip, *added.ip))))
+
+
+def find_faults(
+    context: Context, datacenter: Datacenter, pem: str, now: datetime, *, renew_below: float = certs.RENEW_BELOW
+) -> str:
+    """Return why a datacenter's servers need another certificate, or an empty string. ``now`` is the clusters' time."""
+    ca = context.state.ca_certificate() or ""
+    return "; ".join(certs.find_faults(pem, create_sans(datacenter), ca, now, renew_below=renew_below))
 
 
 def find_name_problems(datacenter: Datacenter) -> Iterator[MeshkitError]:
@@ -78,34 +86,37 @@ def _normalize_address(text: str) -> str:
     return str(ipaddress.ip_address(text))
 
 
-WHAT = "future server certificates"
+FUTURE = "future server certificates"
 
 
 def read_future(kube: Kube, datacenter: Datacenter) -> Series:
     """Return a cluster's future certificates. A missing Secret has none."""
-    return Series.parse(_read_text(kube, datacenter))
+    secret = kube.get(_get_future_ref(datacenter)) or {}
+    return Series.parse("".join(secret_text(secret, key) for key in sorted(secret.get("data") or ())))
 
 
 def find_future_change(context: Context, datacenter: Datacenter, now: datetime) -> Change | None:
     """Return the change that a cluster needs, if this machine can make it. ``now`` is the clusters' time."""
     series = read_future(context.kube[datacenter.name], datacenter)
     if not datacenter.has_keeper:
-        return Change("delete", WHAT, datacenter.name, "the keeper is off") if series.pairs else None
-    fault = _find_fault(context, datacenter, series, now)
+        return Change("delete", FUTURE, datacenter.name, "the keeper is off") if series.pairs else None
+    fault = _find_future_fault(context, datacenter, series, now)
     if not fault or _find_authority(context, datacenter) is None:
         return None
-    return Change("replace", WHAT, datacenter.name, fault) if series.pairs else Change("create", WHAT, datacenter.name)
+    return (
+        Change("replace", FUTURE, datacenter.name, fault) if series.pairs else Change("create", FUTURE, datacenter.name)
+    )
 
 
 def replace_future(context: Context, datacenter: Datacenter, now: datetime) -> None:
     """Replace all future certificates and their keys, or delete them if the keeper is off."""
     kube = context.kube[datacenter.name]
     if not datacenter.has_keeper:
-        kube.delete(_get_ref(datacenter))
+        kube.delete(_get_future_ref(datacenter))
     elif authority := _find_authority(context, datacenter):
         profile = certs.load_profile("server")
         name = profile.common_name.format(datacenter=datacenter.name)
-        series = Series.issue(authority, profile, create_sans(profile, datacenter), name, now)
+        series = Series.issue(authority, profile, create_sans(datacenter), name, now)
         kube.apply(mesh_manifests.create_future_secret(datacenter, series))
 
 
@@ -117,7 +128,7 @@ def restore_future(context: Context, datacenter: Datacenter, series: Series, now
         kube.apply(mesh_manifests.create_future_secret(datacenter, series))
 
 
-def _find_fault(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> str:
+def _find_future_fault(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> str:
     """Return why a series must be replaced. It may get shorter by the lifetime of one certificate."""
     ca = context.state.ca_certificate() or ""
     end = find_series_end(series.dump(), ca, now)
@@ -127,8 +138,7 @@ def _find_fault(context: Context, datacenter: Datacenter, series: Series, now: d
     profile = certs.load_profile("server")
     if end < min(compute_series_end(profile, now) - profile.validity, certs.inspect(ca).not_after):
         return f"the last one expires on {end:%Y-%m-%d}"
-    sans = create_sans(profile, datacenter)
-    return "; ".join(certs.find_faults(current[0], sans, ca, now, renew_below=0))
+    return find_faults(context, datacenter, current[0], now, renew_below=0)
 
 
 def _find_authority(context: Context, datacenter: Datacenter) -> Authority | None:
@@ -145,10 +155,5 @@ def _find_authority(context: Context, datacenter: Datacenter) -> Authority | Non
     return authority
 
 
-def _read_text(kube: Kube, datacenter: Datacenter) -> str:
-    secret = kube.get(_get_ref(datacenter)) or {}
-    return "".join(secret_text(secret, key) for key in sorted(secret.get("data") or ()))
-
-
-def _get_ref(datacenter: Datacenter) -> Ref:
+def _get_future_ref(datacenter: Datacenter) -> Ref:
     return Ref("Secret", consul_names.FUTURE_CERTS, datacenter.namespace)

@@ -29,18 +29,16 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import markers, mesh_manifests
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.markers import PublicCopy
-from meshkit.mesh.federation.state_directory import (
+from meshkit.mesh.federation.state_directory import State, create_conflict_error, find_unfinished
+from meshkit.mesh.federation.state_files import (
     AUTHORITY,
     DAMAGE,
     IDENTITY,
     SECRETS,
     FederationIdentity,
-    State,
-    create_conflict_error,
-    find_unfinished,
+    FederationSecrets,
     has_key,
 )
-from meshkit.mesh.federation.state_files import FederationSecrets
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import combine_copies
 
@@ -364,7 +362,7 @@ NO_COPY = (
 
 
 def use_public_copy(state: State, known: FederationIdentity, open_cluster: Open) -> None:
-    """Use the public copy if ``state_refresh.refresh`` could read no Secret. ``known`` has the kubeconfig contexts.
+    """Use the public copy if ``refresh`` could read no Secret. ``known`` has the kubeconfig contexts.
 
     Raise MeshkitError if the desired state is unknown, or if a missing permission hides whether it is up to date.
     """

@@ -20,7 +20,7 @@ from time import monotonic
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
-from meshkit.base.kubernetes import get_name, get_value, is_ready
+from meshkit.base.kubernetes import get_claim_names, get_name, is_ready
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import Crowding, DatacenterState, FullVolume, ReplicaGroup, merge_lost_nodes
 from meshkit.clusters import spreading
@@ -29,7 +29,7 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.node_states import get_lost_node, list_lost_nodes
 from meshkit.clusters.spreading import ClusterNodes
 from meshkit.mesh.checks.access_checks import Answer
-from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR, SERVER_CONTAINER, SERVER_SELECTOR
 from meshkit.mesh.consul.mesh_images import list_envoys
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context, find_datacenter
@@ -81,10 +81,9 @@ def _find_crowding(
     return tuple(filter(None, (nodes.find_crowding(group, pods) for group, pods in groups)))
 
 
-CONTAINER = "consul"
-DATA = "/consul/data"
+DATA_FOLDER = "/consul/data"
 NO_SPACE = ("no space left on device", "disk quota exceeded")
-WRITERS = ("raft", "snapshot", DATA)
+WRITERS = ("raft", "snapshot", DATA_FOLDER)
 """Words that tell a failed write from the limit of inotify, which has the same error."""
 
 HISTORY_S = 900.0
@@ -118,11 +117,10 @@ def find_full_volumes(kube: Kube, namespace: str) -> tuple[FullVolume, ...]:
 
 def _examine_volume(kube: Kube, namespace: str, pod: Manifest) -> FullVolume | None:
     name = get_name(pod)
-    if not _has_failed_write(kube.history(name, namespace, CONTAINER, HISTORY_S)):
+    if not _has_failed_write(kube.history(name, namespace, SERVER_CONTAINER, HISTORY_S)):
         return None
-    claims = (get_value(each, "persistentVolumeClaim.claimName") for each in get_value(pod, "spec.volumes") or ())
-    volume = FullVolume(name, claim=next(filter(None, claims), ""))
-    if _has_failed_write(kube.history(name, namespace, CONTAINER, CURRENT_S)):
+    volume = FullVolume(name, claim=next(iter(get_claim_names(pod)), ""))
+    if _has_failed_write(kube.history(name, namespace, SERVER_CONTAINER, CURRENT_S)):
         return volume
     used = _read_used_percent(kube, namespace, name)
     if used is None:  # a server that exits at its start logs nothing until its next start
@@ -138,7 +136,7 @@ def _has_failed_write(log: str) -> bool:
 def _read_used_percent(kube: Kube, namespace: str, pod: str) -> int | None:
     """Return how full the volume is, or None if the user or the container can't run df."""
     try:
-        with kube.exec(pod, namespace, CONTAINER, ("df", "-P", DATA)) as execution:
+        with kube.exec(pod, namespace, SERVER_CONTAINER, ("df", "-P", DATA_FOLDER)) as execution:
             output = b" ".join(execution.lines(monotonic() + EXEC_TIMEOUT_S, lambda: False))
     except MeshkitError:
         return None

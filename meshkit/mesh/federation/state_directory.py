@@ -54,8 +54,6 @@ from meshkit.mesh.pki.authority import PASSPHRASE_HINT, Authority, combine_copie
 from meshkit.mesh.pki.certs import CertProfile
 from meshkit.mesh.pki.secret_types import GossipKey, PrivateKey, Token
 
-__all__ = ["AUTHORITY", "BACKUPS", "DAMAGE", "IDENTITY", "SECRETS", "FederationIdentity", "State", "has_key", "known"]
-
 
 def create_conflict_error() -> MeshkitError:
     """Return the error for a federation that another run changed after this run read it."""

@@ -22,11 +22,12 @@ from meshkit.base.files import formats
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.exposure import Exposure, Place, ProxySettings
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation, Promotion
+from meshkit.mesh.consul import consul_names
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import examine_key
 from meshkit.mesh.pki.secret_types import GossipKey, Secret, Token
 
-TOKEN_NAMES = ("bootstrap", "replication", "agent", "dns", "mesh-gateway", "probe")
+TOKEN_NAMES = tuple(consul_names.TOKENS)
 GOSSIP = "gossip"
 PROMOTED = "promoted"
 """The name of the next primary's management token. It is no part of a rotation, which may be unfinished too."""

@@ -1,6 +1,6 @@
 """Create temporary intentions, which allow requests between probes only while the probes run.
 
-Each intention lists its owners (``consul.intention_owners``). So concurrent runs can share an intention, and a later
+Each intention lists its owners (``intention_owners``). So concurrent runs can share an intention, and a later
 run deletes the intentions of an interrupted run. If a user's intention already applies, meshkit creates no temporary
 intention.
 """

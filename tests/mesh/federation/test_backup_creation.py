@@ -9,7 +9,7 @@ from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup_archive import Backup
-from meshkit.mesh.federation.backup_creation import KEPT, STEP, create_backup
+from meshkit.mesh.federation.backup_creation import BACKUP, KEPT, create_backup
 
 
 def test_unreachable_datacenter_is_missing(mesh: FakeFederation) -> None:
@@ -37,7 +37,7 @@ def test_automatic_backups_replace_the_oldest(mesh: FakeFederation) -> None:
     for _ in range(KEPT + 2):
         mesh.clock.advance(1)
         times.append(f"{mesh.clock.now():%Y%m%dT%H%M%SZ}")
-        runner.run(mesh.context(), (STEP,))
+        runner.run(mesh.context(), (BACKUP,))
     folder = mesh.state.path / "backups"
     files = sorted(folder.glob("*.backup"))
     assert [file.name for file in files] == [f"{time}.backup" for time in times[-KEPT:]]
@@ -49,11 +49,11 @@ def test_automatic_backups_replace_the_oldest(mesh: FakeFederation) -> None:
 def test_automatic_backup_must_be_complete(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].faults.unreachable = True
     with pytest.raises(MeshkitError):
-        runner.run(mesh.context(), (STEP,))
+        runner.run(mesh.context(), (BACKUP,))
     assert not (mesh.state.path / "backups").exists()
 
 
 def test_removing_the_state_directory_removes_backups(mesh: FakeFederation) -> None:
-    runner.run(mesh.context(), (STEP,))
+    runner.run(mesh.context(), (BACKUP,))
     mesh.state.remove()
     assert not mesh.state.path.exists()

@@ -10,8 +10,8 @@ from fakes.federation import FakeFederation, dump_for_release
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import markers, mesh_manifests, shared_state
-from meshkit.mesh.federation.state_directory import FederationIdentity, State, find_unfinished
-from meshkit.mesh.federation.state_files import GOSSIP
+from meshkit.mesh.federation.state_directory import State, find_unfinished
+from meshkit.mesh.federation.state_files import GOSSIP, FederationIdentity
 from meshkit.mesh.federation.steps import trust_step
 
 MARKER = Ref("ConfigMap", mesh_manifests.FEDERATION_CONFIGMAP, "consul")

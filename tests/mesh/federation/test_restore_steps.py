@@ -233,7 +233,7 @@ def test_settings_and_closed_gateway_stay_with_official_chart(official, monkeypa
     before = json.loads(read_values(official)["server"]["extraConfig"])
     accepted = limit_requests(official, monkeypatch)
 
-    send_snapshot(context, "restore", primary, snapshot)
+    send_snapshot(context, primary, snapshot)
 
     (values,) = accepted
     assert json.loads(values["server"]["extraConfig"]) == before | {"limits": {LIMIT: len(snapshot)}}
@@ -246,6 +246,6 @@ def test_release_of_gitops_stays_unchanged(mesh, monkeypatch):
     mesh.federation = replace(mesh.federation, gitops=True)
 
     with pytest.raises(SnapshotTooLargeError):
-        send_snapshot(mesh.context(), "restore", mesh.federation.primary, snapshot)
+        send_snapshot(mesh.context(), mesh.federation.primary, snapshot)
 
     assert read_limits(read_values(mesh)) == {}

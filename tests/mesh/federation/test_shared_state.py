@@ -17,7 +17,8 @@ from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.federation import runner, shared_state
-from meshkit.mesh.federation.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import FederationIdentity
 from meshkit.mesh.federation.steps import trust_step
 
 SECRET = Ref("Secret", "meshkit-state", "consul")

@@ -118,11 +118,15 @@ class Preflight(Protocol):
         """Delete the unused objects of earlier installations that contain no data."""
         return
 
-    def plan_network_test(self, context: Context, /) -> tuple[Change, ...]:
-        """Return what ``run_network_test`` tests and deletes."""
 
-    def run_network_test(self, context: Context, /) -> None:
-        """Raise MeshkitError if the network blocks a connection that the chart needs."""
+class NetworkTest(Protocol):
+    """The test of the connections that the chart needs, apart from those of its gateways."""
+
+    def plan(self, context: Context, /) -> tuple[Change, ...]:
+        """Return what ``act`` tests and deletes."""
+
+    def act(self, context: Context, /) -> None:
+        """Raise MeshkitError if the network blocks a connection."""
 
 
 class PodWebhook(Protocol):
@@ -405,6 +409,7 @@ class ConsulChart:
     source: Source
     values: HelmValues
     preflight: Preflight
+    network_test: NetworkTest
     webhook: PodWebhook
     installation: Installation
     config_entries: ConfigEntries

@@ -18,7 +18,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, merge_values
-from meshkit.base.model.changes import Change, InstalledVersion, UpgradeTarget
+from meshkit.base.model.changes import InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL, Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.deploy import helm_releases
@@ -130,8 +130,7 @@ def _complete_settings(context: Context) -> Federation:
     federation = context.federation
     default = federation.default_consul or versions.DEFAULTS.consul
     chosen = context.each(lambda dc: _choose_consul(context, dc, default))
-    datacenters = tuple(chosen[dc.name] for dc in federation.datacenters)
-    return replace(federation, default_consul=default, datacenters=datacenters)
+    return replace(federation, default_consul=default, datacenters=tuple(chosen[dc.name] for dc in context.clusters))
 
 
 def _choose_consul(context: Context, datacenter: Datacenter, default: str) -> Datacenter:
@@ -185,14 +184,6 @@ class _Preflight(Preflight):
         platform = get_platform(datacenter.platform)
         if platform and platform.light_chart:
             yield Note(platform.light_chart.replace("NAMESPACE", datacenter.namespace), datacenter.name)
-
-    def plan_network_test(self, context: Context) -> tuple[Change, ...]:
-        """Return no tests, but the webhooks of a killed run that has tested the network for the official chart."""
-        return network_cleanup.plan(context, network_cleanup.find_new(context))
-
-    def run_network_test(self, context: Context) -> None:
-        """Delete what ``plan_network_test`` returns. The chart needs no connections except those of its gateways."""
-        network_cleanup.act(context, network_cleanup.find_new(context))
 
 
 class _Installation(Installation):
@@ -281,6 +272,7 @@ LIGHT = ConsulChart(
     source=_Source(),
     values=_Values(),
     preflight=_Preflight(),
+    network_test=network_cleanup,  # needs no test, but a killed run may have tested for the official chart
     webhook=_NoWebhook(),
     installation=_Installation(),
     config_entries=_ConfigEntries(),

@@ -129,9 +129,9 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
     nodes = for_gateways if datacenter.servers else for_servers
     chosen = dict[str, str]()
     if not datacenter.servers:
-        chosen["--servers"] = _format(servers, "Consul server")
+        chosen["--servers"] = _format_count(servers, "Consul server")
     if not datacenter.gateways:
-        chosen["--gateways"] = _format(gateways, "mesh gateway")
+        chosen["--gateways"] = _format_count(gateways, "mesh gateway")
     if nodes > 1 and chosen:
         has = "adds nodes when necessary" if capacity.autoscaled else f"has {nodes} nodes for these pods"
         text = f"{' and '.join(chosen.values())}, because the cluster {has}"
@@ -147,5 +147,5 @@ def _count_nodes(capacity: Capacity, datacenter: Datacenter, part: str) -> int:
     return max(nodes, SERVERS) if capacity.autoscaled else nodes
 
 
-def _format(number: int, what: str) -> str:
+def _format_count(number: int, what: str) -> str:
     return f"{number} {what}{'s' if number > 1 else ''}"

@@ -14,7 +14,8 @@ from meshkit.clusters.backends.kubeconfig_files import read_contexts
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import federation_lookup, settings_merge
 from meshkit.mesh.federation.mesh_yaml import mesh_file
-from meshkit.mesh.federation.state_directory import FederationIdentity, State, known
+from meshkit.mesh.federation.state_directory import State, known
+from meshkit.mesh.federation.state_files import FederationIdentity
 
 
 @dataclass(frozen=True)

@@ -35,7 +35,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.markers import Marker, read_marker
 from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.mesh.federation.shared_state import TIMEOUT_S
-from meshkit.mesh.federation.state_directory import FederationIdentity, State
+from meshkit.mesh.federation.state_directory import State
+from meshkit.mesh.federation.state_files import FederationIdentity
 
 
 @dataclass(frozen=True)
@@ -371,7 +372,7 @@ def _create_unmarked_error(contexts: list[str], namespace: str) -> MeshkitError:
     )
 
 
-LOCAL = frozenset(
+UNCOMPARED = frozenset(
     {
         "context",
         "datacenters",
@@ -384,7 +385,7 @@ LOCAL = frozenset(
         "proxy_entries",
     }
 )
-VALUES = {"values": "Helm values", "probe": "Helm values of the mesh probe"}
+SECRET_FIELDS = {"values": "Helm values", "probe": "Helm values of the mesh probe"}
 """Fields whose values are not shown, because they can contain secrets."""
 
 
@@ -402,12 +403,12 @@ def describe_differences(before: Federation, after: Federation) -> Iterator[str]
 
 
 def _compare(before: Datacenter | Federation, after: Datacenter | Federation, scope: str) -> Iterator[str]:
-    for key in (field.name for field in fields(after) if field.name not in LOCAL):
+    for key in (field.name for field in fields(after) if field.name not in UNCOMPARED):
         old = getattr(before, key)
         new = getattr(after, key)
         if old != new:
-            what = VALUES.get(key) or f"{key.replace('_', ' ')}: {_format(new)} instead of {_format(old)}"
-            yield f"{scope}{what}{' changed' if key in VALUES else ''}"
+            what = SECRET_FIELDS.get(key) or f"{key.replace('_', ' ')}: {_format(new)} instead of {_format(old)}"
+            yield f"{scope}{what}{' changed' if key in SECRET_FIELDS else ''}"
 
 
 def _format(value: object) -> str:

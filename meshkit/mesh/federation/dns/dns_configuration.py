@@ -88,7 +88,6 @@ def _find_mounts(kube: Kube, config_map: str) -> set[str]:
     return set()
 
 
-_NAMESPACE = NAMESPACE
 CONFIG_MAPS = ("coredns", "coredns-custom", "kube-dns")
 PLACEHOLDER = "ADDRESS"
 """A placeholder for the address of meshkit's DNS Service in a dry run, before the Service exists."""
@@ -124,7 +123,7 @@ class Configuration:
     def ref(self) -> Ref:
         """Return the object that contains the setting."""
         kind, _, name = self.setting.object.partition("/")
-        return Ref(kind, name, _NAMESPACE if kind == "ConfigMap" else "")
+        return Ref(kind, name, NAMESPACE if kind == "ConfigMap" else "")
 
     @property
     def name(self) -> str:
@@ -196,7 +195,7 @@ def _read_server(kube: Kube, dc: Datacenter, zone: Zone) -> Configuration:
         enabled = edit(current, address or PLACEHOLDER, main, zone)
     except MeshkitError as error:
         error.scope = dc.name
-        error.hint = f"repair {blank.name} in namespace {_NAMESPACE}"
+        error.hint = f"repair {blank.name} in namespace {NAMESPACE}"
         raise
     if setting.format == "corefile":
         user_object = _find_corefile_zone(configs, {key: disabled or ""}, zone)
@@ -237,7 +236,7 @@ def has_zone(kube: Kube) -> bool:
 
 
 def _read_config_maps(kube: Kube) -> dict[str, Manifest]:
-    return {name: found for name in CONFIG_MAPS if (found := kube.get(Ref("ConfigMap", name, _NAMESPACE)))}
+    return {name: found for name in CONFIG_MAPS if (found := kube.get(Ref("ConfigMap", name, NAMESPACE)))}
 
 
 def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, str], zone: Zone) -> str:

@@ -29,7 +29,7 @@ from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, DNS_PORT, DNS_SERVI
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import dns_configuration
 from meshkit.mesh.federation.dns.dns_configuration import (
-    _NAMESPACE,
+    NAMESPACE,
     PLACEHOLDER,
     Configuration,
     NodeCache,
@@ -132,7 +132,7 @@ def _check_user_object(context: Context, dc: Datacenter, name: str) -> None:
     if failure := find_failure(context, dc):
         raise MeshkitError(
             f"{name} already forwards the zone consul, but a pod {failure}",
-            hint=f"remove the zone consul from {name}: {kubectl(dc.context, _NAMESPACE)} edit {name}",
+            hint=f"remove the zone consul from {name}: {kubectl(dc.context, NAMESPACE)} edit {name}",
             scope=dc.name,
         )
     context.observe(Note(f"{name} already forwards names under .consul; nothing changed", dc.name))
@@ -215,7 +215,7 @@ def add_entry(context: Context, dc: Datacenter, found: Configuration) -> bool:
 def create_timeout_hint(dc: Datacenter, found: Configuration) -> str:
     """Return the hint for names that don't resolve although meshkit has found no obstacle."""
     if found.is_in_cache:
-        return f"read the log of the DNS cache: {kubectl(dc.context, _NAMESPACE)} logs -l k8s-app=node-local-dns"
+        return f"read the log of the DNS cache: {kubectl(dc.context, NAMESPACE)} logs -l k8s-app=node-local-dns"
     hint = f"read the log of the DNS server: {kubectl(dc.context)} {found.setting.log}"
     if found.user_object:
         hint = f"forward the zone to {found.address} in {found.user_object}, or remove it there"
@@ -236,7 +236,7 @@ def _find_obstacle(context: Context, dc: Datacenter, found: Configuration) -> Me
 def _has_stub_domain(context: Context, dc: Datacenter, found: Configuration) -> bool:
     if found.setting.format == "stub-domains":
         return True
-    config = context.kube[dc.name].get(Ref("ConfigMap", "kube-dns", _NAMESPACE))
+    config = context.kube[dc.name].get(Ref("ConfigMap", "kube-dns", NAMESPACE))
     return is_forwarded(get_value(config, "data.stubDomains"), found.zone)
 
 
@@ -274,13 +274,13 @@ def _check_cache(context: Context, dc: Datacenter, found: Configuration, cache: 
     return MeshkitError(
         f"pods can't resolve names under {found.zone.domain}: NodeLocal DNSCache sends them to other servers",
         hint=f"{action or 'add the block above to'} the cache's Corefile, then run meshkit again. "
-        f"Or {found.zone.alternative}. Edit the Corefile: {kubectl(dc.context, _NAMESPACE)} edit {cache.name}",
+        f"Or {found.zone.alternative}. Edit the Corefile: {kubectl(dc.context, NAMESPACE)} edit {cache.name}",
         detail=cache.create_block(found.zone, found.address).rstrip(),
         scope=dc.name,
     )
 
 
-VALUES = "{values}"
+WHOLE_COREFILE = "{values}"
 """The placeholder for a whole Corefile."""
 
 
@@ -291,10 +291,10 @@ def create_commands(context: Context, dc: Datacenter, found: Configuration, *, e
     if not commands or (is_enabled_now if enabled else not found.has_entry):
         return ""
     commands = fill_placeholders(commands, context, dc, found)
-    if VALUES not in commands:
+    if WHOLE_COREFILE not in commands:
         return commands
     text = _update_other_zones(context, dc, found.enabled if enabled else found.disabled, found.zone)
-    return commands.replace(VALUES, shlex.quote(json.dumps({"corefile": text})))
+    return commands.replace(WHOLE_COREFILE, shlex.quote(json.dumps({"corefile": text})))
 
 
 def _is_left_to_exports(context: Context, dc: Datacenter) -> bool:
@@ -303,7 +303,7 @@ def _is_left_to_exports(context: Context, dc: Datacenter) -> bool:
     if not zone:
         return False
     found = dns_configuration.read(context.kube[dc.name], dc, zone)
-    return VALUES in found.setting.enable and found.state in ("disabled", "outdated")
+    return WHOLE_COREFILE in found.setting.enable and found.state in ("disabled", "outdated")
 
 
 def fill_placeholders(commands: str, context: Context, dc: Datacenter, found: Configuration) -> str:

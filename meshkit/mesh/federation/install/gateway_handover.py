@@ -20,7 +20,6 @@ from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import is_ready, kubectl
 from meshkit.base.model.federation import Datacenter, host_port
-from meshkit.clusters.backends.client_protocols import Kube, Manifest
 from meshkit.mesh.consul.consul_names import (
     DOMAIN,
     GATEWAY_CONTAINER_PORT,
@@ -29,6 +28,7 @@ from meshkit.mesh.consul.consul_names import (
     SERVER_SELECTOR,
 )
 from meshkit.mesh.consul.envoy_admin import ADMIN_PORT
+from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.context import Context
 
 STATS = "/stats?filter=downstream_cx_no_route"
@@ -171,8 +171,8 @@ class Handover:
 
     def _connect(self, source: Datacenter) -> None:
         kube = self._context.kube[source.name]
-        gateway = _find_ready_pod(kube, source, GATEWAY_SELECTOR)
-        server = _find_ready_pod(kube, source, SERVER_SELECTOR)
+        gateway = next(filter(is_ready, mesh_components.list_pods(self._context, source, GATEWAY_SELECTOR)), None)
+        server = next(filter(is_ready, mesh_components.list_pods(self._context, source, SERVER_SELECTOR)), None)
         if gateway is None or server is None:
             return
         address = host_port(gateway["status"]["podIP"], GATEWAY_CONTAINER_PORT)
@@ -193,8 +193,3 @@ class Handover:
                 (page,) = kube.loopback_get(pod, self._datacenter.namespace, ADMIN_PORT, [STATS])
                 counts[pod] = sum(map(int, COUNTER.findall(page)))
         return counts
-
-
-def _find_ready_pod(kube: Kube, datacenter: Datacenter, selector: str) -> Manifest | None:
-    found = kube.list("Pod", datacenter.namespace, selector=selector)
-    return next((pod for pod in found if is_ready(pod) and not pod["metadata"].get("deletionTimestamp")), None)

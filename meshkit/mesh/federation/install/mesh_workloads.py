@@ -17,7 +17,6 @@ from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pod_problems
-from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.charts.chart_choice import get_chart
@@ -75,7 +74,7 @@ def restart(context: Context, task: str, datacenter: Datacenter, workload: Workl
         gateway_replacement.replace_pods(context, task, datacenter, reason)
     else:
         change = {"spec": {"template": {"metadata": {"annotations": {RESTART_ANNOTATION: reason}}}}}
-        context.kube[datacenter.name].patch(Ref(workload.kind, workload.name, datacenter.namespace), change)
+        context.kube[datacenter.name].patch(workload.get_ref(datacenter), change)
     wait_until_ready(context, task, datacenter, workload)
 
 
@@ -92,7 +91,7 @@ def watch_consul(context: Context, *datacenters: Datacenter) -> Context:
 
 def _get_unready_reason(context: Context, datacenter: Datacenter, workload: Workload) -> str:
     kube = context.kube[datacenter.name]
-    found = kube.get(Ref(workload.kind, workload.name, datacenter.namespace))
+    found = kube.get(workload.get_ref(datacenter))
     reason = pod_problems.get_unready_reason(found, workload.title)
     if reason and found and workload.optional:
         ready = pod_problems.count_ready_pods(kube, datacenter.namespace, workload.selector, workload.optional)
@@ -112,10 +111,9 @@ def find_envoys_without_token(context: Context, missing_tokens: Collection[str])
     users = [workload for token, workload in ENVOYS.items() if token in missing_tokens]
 
     def is_affected(dc: Datacenter) -> bool:
-        return any(get_value(context.kube[dc.name].get(_get_ref(dc, each)), "status.readyReplicas") for each in users)
+        return any(get_value(each.read(context, dc), "status.readyReplicas") for each in users)
 
-    found = context.each(is_affected)
-    return [dc for dc in context.federation.datacenters if found[dc.name]]
+    return context.select(is_affected)
 
 
 def create_restart_change(datacenter: Datacenter) -> Change:
@@ -125,12 +123,12 @@ def create_restart_change(datacenter: Datacenter) -> Change:
 
 def request_restart(context: Context, datacenter: Datacenter) -> None:
     """Store that a datacenter's servers need a restart. Call this before you re-create the token."""
-    _annotate(context, datacenter, f"token re-created at {context.clock.now().isoformat()}")
+    _set_restart_request(context, datacenter, f"token re-created at {context.clock.now().isoformat()}")
 
 
 def read_restart_request(context: Context, datacenter: Datacenter) -> str:
     """Return the reason for a pending restart, or an empty string."""
-    found = context.kube[datacenter.name].get(_get_ref(datacenter, SERVERS))
+    found = SERVERS.read(context, datacenter)
     return str((get_value(found, "metadata.annotations") or {}).get(RESTART_NEEDED) or "")
 
 
@@ -140,13 +138,9 @@ def run_requested_restarts(context: Context, task: str) -> None:
     for dc in context.federation.datacenters:
         if reasons[dc.name]:
             restart(context, task, dc, SERVERS, reasons[dc.name])
-            _annotate(context, dc, None)
+            _set_restart_request(context, dc, None)
 
 
-def _annotate(context: Context, datacenter: Datacenter, reason: str | None) -> None:
+def _set_restart_request(context: Context, datacenter: Datacenter, reason: str | None) -> None:
     change = {"metadata": {"annotations": {RESTART_NEEDED: reason}}}
-    context.kube[datacenter.name].patch(_get_ref(datacenter, SERVERS), change)
-
-
-def _get_ref(datacenter: Datacenter, workload: Workload) -> Ref:
-    return Ref(workload.kind, workload.name, datacenter.namespace)
+    context.kube[datacenter.name].patch(SERVERS.get_ref(datacenter), change)

@@ -21,7 +21,7 @@ from meshkit.base.config.datacenter_names import RULE, datacenter_name, is_valid
 from meshkit.base.errors import PULL_CHART, UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation
 from meshkit.deploy.chart_files import UnusableError
-from meshkit.mesh.consul import common_values
+from meshkit.mesh.consul import common_values, versions
 from meshkit.mesh.federation.charts.chart_description import ChartDescription, read_chart
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml import mesh_schema
@@ -383,7 +383,7 @@ def _check_source(found: ChartDescription, version: str, repository: str) -> Ite
         yield Problem(("chartRepo",), text, "remove the chart repository")
     elif repository and not _REPOSITORY.fullmatch(repository):
         text = "expected a URL that begins with https:// or oci:// and contains no password"
-        yield Problem(("chartRepo",), text, f"use a URL such as {chart_versions.REPOSITORY}")
+        yield Problem(("chartRepo",), text, f"use a URL such as {versions.CHART_REPOSITORY}")
 
 
 def _text(data: Mapping[str, Any], key: str) -> str:

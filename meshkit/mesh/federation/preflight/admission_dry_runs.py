@@ -20,6 +20,7 @@ from functools import partial
 
 from meshkit.base.errors import CombinedError, ConflictError, ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
+from meshkit.base.files.inputs import MIB
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
@@ -27,12 +28,14 @@ from meshkit.clusters import pod_problems
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.clusters.programs import pod_specs
+from meshkit.clusters.protected_objects import CLAIM
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
 from meshkit.mesh.consul.consul_names import GATEWAY
 from meshkit.mesh.federation import mesh_manifests, new_namespaces
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.mesh_manifests import get_ref
 from meshkit.mesh.federation.preflight import chart_checks
 from meshkit.mesh.federation.preflight.node_capacity import parse_quantity
 
@@ -58,7 +61,7 @@ def plan(context: Context) -> tuple[Change, ...]:
     missing = _find_without_namespace(context)
     problems = find_problems(context, [dc for dc in context.federation.datacenters if dc not in missing])
     if problems:
-        raise _combine(problems, "changed nothing")
+        raise combine_problems(problems, "changed nothing")
     why = "the namespace doesn't exist yet"
     return tuple(Change("verify", "that the cluster admits Consul's pods", dc.name, why) for dc in missing)
 
@@ -68,7 +71,7 @@ def act(context: Context) -> None:
     missing = _find_without_namespace(context)
     context.each(partial(new_namespaces.create_namespace, context), missing)
     if problems := find_problems(context, missing):
-        error = _combine(problems, "installed nothing")
+        error = combine_problems(problems, "installed nothing")
         new_namespaces.note_namespaces(context, error, missing)
         raise error
 
@@ -91,15 +94,15 @@ def _is_skipped(context: Context) -> bool:
 def _find_without_namespace(context: Context) -> list[Datacenter]:
     if _is_skipped(context):
         return []
-    found = context.each(lambda dc: context.kube[dc.name].get(Ref("Namespace", dc.namespace)))
-    return [dc for dc in context.federation.datacenters if found[dc.name] is None]
+    return context.select(lambda dc: context.kube[dc.name].get(Ref("Namespace", dc.namespace)) is None)
 
 
-def _combine(problems: tuple[MeshkitError, ...], result: str) -> MeshkitError:
+def combine_problems(problems: Sequence[MeshkitError], result: str) -> MeshkitError:
+    """Return one error for the problems of preflight. ``result`` is what the run has done, such as nothing."""
     if len(problems) == 1:
         return problems[0]
     text = f"preflight found {len(problems)} problems and {result}"
-    return CombinedError(text, problems, hint="fix these problems, then run the command again")
+    return CombinedError(text, tuple(problems), hint="fix these problems, then run the command again")
 
 
 def _test_datacenter(context: Context, dc: Datacenter, addresses: Mapping[str, str]) -> list[MeshkitError]:
@@ -283,8 +286,6 @@ OWNERS = {"StatefulSet": "StatefulSet", "Deployment": "ReplicaSet", "Job": "Job"
 """The kinds of the objects that own pods, by the kind of the workload."""
 
 DEFAULT_ACCOUNT = "default"
-CLAIM = "PersistentVolumeClaim"
-MIB = 2**20
 
 
 @dataclass(frozen=True)
@@ -347,11 +348,6 @@ class Workload:
         unscaled = merge_values(self.manifest, {"spec": {"replicas": self.existing["spec"].get("replicas")}})
         changed = mesh_releases.find_changed_field(unscaled, self.existing)
         return bool(changed) or _has_other_resources(self.manifest, self.existing)
-
-
-def get_ref(manifest: Manifest) -> Ref:
-    """Return the reference of a manifest that names its namespace."""
-    return Ref(manifest["kind"], manifest["metadata"]["name"], manifest["metadata"]["namespace"])
 
 
 def select_workloads(rendered: Iterable[Manifest], release: str, namespace: str) -> list[Manifest]:

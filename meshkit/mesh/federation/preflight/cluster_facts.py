@@ -193,7 +193,7 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
         namespace_phase=found["status"]["phase"] if found else "",
         foreign_consul=_find_foreign_consul(servers, {namespace if marker else "", marked}),
         has_servers=ours is not None,
-        consul_version=get_server_version(ours["spec"]["template"]["spec"]["containers"]) if ours else "",
+        consul_version=get_server_version(ours) if ours else "",
         lives_in=marked,
         marker=marker,
     )

@@ -11,10 +11,11 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
+from meshkit.base.files.inputs import GIB
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms import nat_ports
-from meshkit.base.platforms.platform_catalog import LoadBalancer, get_catalog, get_platform, get_title
+from meshkit.base.platforms.platform_catalog import get_catalog, get_platform, get_title
 from meshkit.mesh.consul import gateway_service, pod_placement
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.preflight import node_capacity
@@ -22,8 +23,6 @@ from meshkit.mesh.federation.preflight.cluster_facts import ClusterFacts
 
 LARGE_SHARE = 0.5
 """The share of the nodes' capacity that Consul can request without a note."""
-
-GIB = 2**30
 
 
 def find_problems(federation: Federation, seen: Mapping[str, ClusterFacts]) -> Iterator[MeshkitError]:
@@ -140,7 +139,7 @@ def _note_missing_load_balancer(datacenter: Datacenter, cluster: ClusterFacts) -
 
 def _note_used_port(datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[Note]:
     """Yield a note if the load balancer uses the nodes' ports and another Service already uses the gateway's port."""
-    balancer = _get_balancer(datacenter)
+    balancer = get_catalog().load_balancers.get(datacenter.load_balancer)
     if balancer and balancer.holds_node_ports and cluster.port_holders:
         named = ", ".join(cluster.port_holders)
         port = datacenter.gateway_port
@@ -158,10 +157,6 @@ def _note_small_nat(federation: Federation, datacenter: Datacenter, cluster: Clu
         ports = nat_ports.GOOGLE.ports
         text = f"by default, a private node can open only {ports} connections to another datacenter in two minutes"
         yield Note(f"{text}. Unless your NAT has dynamic port allocation, {nat_ports.GOOGLE.hint}", datacenter.name)
-
-
-def _get_balancer(datacenter: Datacenter) -> LoadBalancer | None:
-    return get_catalog().load_balancers.get(datacenter.load_balancer)
 
 
 def _get_smallest_node(datacenter: Datacenter) -> str:

@@ -30,8 +30,8 @@ from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.promotion import server_roles
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.state_directory import FederationIdentity, State, find_begun
-from meshkit.mesh.federation.state_files import GOSSIP
+from meshkit.mesh.federation.state_directory import State, find_begun
+from meshkit.mesh.federation.state_files import GOSSIP, FederationIdentity
 from meshkit.mesh.pki import certs
 
 

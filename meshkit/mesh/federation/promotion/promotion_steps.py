@@ -24,10 +24,10 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.promotion import replicated_data, root_handover, server_roles
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation.secret_replacement import save_secrets
-from meshkit.mesh.federation.rotation.token_rotation import delete_tokens
+from meshkit.mesh.federation.rotation.token_rotation import delete_tokens, find_holders
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.state_directory import AUTHORITY, SECRETS, FederationIdentity, create_conflict_error
-from meshkit.mesh.federation.state_files import FederationSecrets
+from meshkit.mesh.federation.state_directory import create_conflict_error
+from meshkit.mesh.federation.state_files import AUTHORITY, SECRETS, FederationIdentity, FederationSecrets
 
 
 def create_preparation(promotion: Promotion) -> tuple[Step[Context], ...]:
@@ -147,13 +147,10 @@ def _wait_for_replica(promotion: Promotion, context: Context) -> None:
 def _revoke(context: Context) -> None:
     old = read_secrets(context).demoted
 
-    def has_old_token(dc: Datacenter) -> bool:
-        return any(context.consul(dc.name).token(each.reveal()) for each in old.values())
-
     def pending() -> str:
-        delete_tokens(context.consul(context.federation.primary.name), list(old.values()))
-        left = [name for name, has_any in context.each(has_old_token).items() if has_any]
-        return f"old management token not deleted yet in {', '.join(left)}" if left else ""
+        delete_tokens(context.consul(context.federation.primary.name), old.values())
+        left = find_holders(context, old.values())
+        return f"old management token not deleted yet in {left}" if left else ""
 
     context.wait("revoke", context.federation.name, pending)
     save_secrets(context, lambda secrets: secrets.forget(old))

@@ -54,12 +54,12 @@ def replace_root(promotion: Promotion, context: Context) -> None:
             mesh_ca.change_settings(context.consul(dc.name), {})
     if _has_old_root(promotion, context):
         if promotion.root:
-            _wait_for_reconnection(context, TASK)
+            _wait_for_reconnection(context)
         mesh_ca.create_root(context, is_key_lost=bool(promotion.root))
         if _has_old_root(promotion, context):
             hint = f"read the servers' logs, then run the command again: {promotion.command}"
             raise MeshkitError("Consul has not created a new root CA", hint=hint, scope=promotion.new)
-    with hurry_sidecars(context, TASK) if promotion.root else nullcontext():
+    with _hurry_sidecars(context) if promotion.root else nullcontext():
         mesh_ca.wait_for_root(context, TASK)
 
 
@@ -93,21 +93,21 @@ MARKER = "meshkit_promotion"
 """A key in the ``Config`` of proxy-defaults. Consul ignores its meaning, but rebuilds each proxy's configuration."""
 
 
-def _wait_for_reconnection(context: Context, task: str) -> None:
+def _wait_for_reconnection(context: Context) -> None:
     """Wait until each sidecar has had time to reconnect. Consul doesn't report which ones are connected."""
     text = f"waiting {RECONNECT_S:g} s for sidecars to reconnect to the restarted servers"
-    context.observe(Progress(task, text, context.federation.name))
+    context.observe(Progress(TASK, text, context.federation.name))
     context.clock.sleep(RECONNECT_S)
 
 
 @contextmanager
-def hurry_sidecars(context: Context, task: str) -> Iterator[None]:
+def _hurry_sidecars(context: Context) -> Iterator[None]:
     """Let the primary sign for its sidecars as soon as all secondaries trust the new root.
 
     The primary couldn't sign since its restart, so it now pauses up to 120 s between attempts (``backOffWait`` in
     ``agent/cache/cache.go``). It sends no root without a certificate. A change of proxy-defaults ends the pause.
     """
-    context.wait(task, context.federation.name, lambda: mesh_ca.find_lagging_secondary(context))
+    context.wait(TASK, context.federation.name, lambda: mesh_ca.find_lagging_secondary(context))
     _set_marker(context, context.clock.now().isoformat())
     yield
     _set_marker(context, "")

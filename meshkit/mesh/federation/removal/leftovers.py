@@ -15,7 +15,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.protected_objects import CLAIM
-from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY_SERVICE, SERVERS
 from meshkit.mesh.federation import markers, mesh_components
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -48,7 +48,7 @@ def report_installation(context: Context) -> Iterator[None]:
     except MeshkitError as error:
 
         def is_unfinished(dc: Datacenter) -> bool:
-            is_complete = dc.name in members and mesh_components.has_object(context, dc, "Deployment", PROBE)
+            is_complete = dc.name in members and mesh_components.has_probe(context, dc)
             return not is_complete and not _is_adopted(context, dc)
 
         found = _read_all(is_unfinished, _get_members(context), error)

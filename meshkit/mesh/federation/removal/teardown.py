@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Progress, Started
 from meshkit.base.kubernetes import MANAGED_SELECTOR, get_name, kubectl
@@ -37,7 +38,7 @@ from meshkit.mesh.consul.consul_names import (
 )
 from meshkit.mesh.federation import markers, server_policy
 from meshkit.mesh.federation.charts.chart_choice import get_chart
-from meshkit.mesh.federation.charts.official import official_removal, stale_resources
+from meshkit.mesh.federation.charts.official import stale_resources
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding
 from meshkit.mesh.federation.markers import Marker
@@ -130,7 +131,7 @@ def remove_datacenters(
 ) -> None:
     """Remove Consul and everything that meshkit created from these clusters, all at the same time.
 
-    The run must have approved ``deleted_data.list_deletions``.
+    The run must have approved ``list_deletions``.
 
     Change nothing if a cluster does not belong to the federation. Delete all custom resources before uninstalling
     Consul, because a secondary's controller needs the primary to delete config entries. ``get_alternative`` returns the
@@ -281,7 +282,7 @@ RELEASES = (SCHEDULE_RELEASE, PROBE_RELEASE, CONSUL_RELEASE)
 
 
 def list_deletions(context: Context, datacenters: Iterable[Datacenter]) -> list[Deletion]:
-    """Return what ``teardown`` deletes in these datacenters. Skip unreachable clusters."""
+    """Return what ``remove_datacenters`` deletes in these datacenters. Skip unreachable clusters."""
     return deletion_plans.collect(context, partial(_find_deletions, context), datacenters)
 
 
@@ -351,7 +352,7 @@ def _check_unmarked(context: Context, dc: Datacenter, alternative: str) -> None:
         mark = f"mark this Consul if it belongs to the federation: {command}. Otherwise " if federation.gitops else ""
         raise MeshkitError(
             f"the cluster has a Consul installation without a marker of federation {federation.name}: "
-            f"{official_removal.format_names(found, MAX_NAMES)}",
+            f"{format_names(found, MAX_NAMES)}",
             hint=f"{mark}leave the cluster unchanged: {alternative}",
             scope=dc.name,
         )

@@ -21,7 +21,7 @@ from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import mesh_manifests, secret_reload, shared_state, state_directory
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.backup_creation import BACKUP
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_workloads
@@ -50,10 +50,10 @@ def _replace_certificates(context: Context) -> None:
     roll_out(context, replace, keep_going=True)
 
 
-REPLACE = Step(
+REPLACE_CERTIFICATES = Step(
     certificate_step.TASK, "replaced server certificates", _plan_certificates, _replace_certificates, expected_s=5
 )
-CERTIFICATE_STEPS = (CHECK, BACKUP, REPLACE)
+CERTIFICATE_STEPS = (CHECK, BACKUP, REPLACE_CERTIFICATES)
 
 DUE_STEPS = tuple(step for step in FEDERATE_STEPS if step.name == certificate_step.TASK)
 """The step that renews only invalid certificates and those that expire soon. It skips unreachable datacenters."""
@@ -170,14 +170,14 @@ def _distribute(context: Context, trusted: str) -> None:
 TRUST = Step("trust", "all datacenters trust a new CA", _plan, _create, expected_s=5)
 REVOKE = Step("revoke", "revoked the old CA", lambda _: (Change("delete", "old CA"),), _revoke, expected_s=5)
 RESTART = Change("update", "injectors and gateways, which restart one after the other")
-STEPS = (CHECK, BACKUP, TRUST, REPLACE, REVOKE)
+STEPS = (CHECK, BACKUP, TRUST, REPLACE_CERTIFICATES, REVOKE)
 STEPS_WITH_RESTARTS = (
     CHECK,
     BACKUP,
     replace(TRUST, plan=_plan_with_key),
     Step("restart", "restarted injectors and gateways", lambda _: (RESTART,), _restart, expected_s=60),
     Step("applications", "all applications trust the new CA", _plan_applications, _check_applications, expected_s=1),
-    REPLACE,
+    REPLACE_CERTIFICATES,
     replace(REVOKE, expected_s=60),
 )
 LOST_KEY_STEPS = tuple(TRUST if step.name == TRUST.name else step for step in STEPS_WITH_RESTARTS)

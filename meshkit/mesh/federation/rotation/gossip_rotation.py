@@ -14,10 +14,10 @@ from meshkit.base.errors import MeshkitError, RejectedError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends import gossip
-from meshkit.clusters.backends.client_protocols import Keyring, Ref
+from meshkit.clusters.backends.client_protocols import Keyring
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR, SERVERS
-from meshkit.mesh.federation import state_directory
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation import mesh_components, state_directory
+from meshkit.mesh.federation.backup_creation import BACKUP
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation.secret_replacement import CHECK, Replacement
 from meshkit.mesh.federation.shared_state import read_secrets
@@ -124,7 +124,7 @@ def _count_members(context: Context) -> dict[str, int]:
     """
 
     def read(dc: Datacenter) -> tuple[set[str], set[str]]:
-        found = context.kube[dc.name].get(Ref("StatefulSet", SERVERS, dc.namespace))
+        found = mesh_components.SERVERS.read(context, dc)
         servers = {f"{SERVERS}-{number}" for number in range(found["spec"]["replicas"] if found else dc.servers)}
         consul = context.consul(dc.name)
         agents = {member.name for member in consul.lan_members() if member.status != "left"}

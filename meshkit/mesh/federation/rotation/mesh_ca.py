@@ -21,7 +21,7 @@ from meshkit.clusters.backends.client_protocols import Consul, Manifest
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.consul.consul_names import probe_service
 from meshkit.mesh.federation import state_directory
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.backup_creation import BACKUP
 from meshkit.mesh.federation.certificate_list import list_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation.secret_replacement import CHECK, save_secrets_everywhere

@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Federation
@@ -28,7 +29,6 @@ from meshkit.mesh.federation.install import mesh_workloads
 from meshkit.mesh.federation.mesh_components import GATEWAYS
 from meshkit.mesh.federation.rotation import ca_rotation, gossip_rotation, mesh_ca, token_rotation
 from meshkit.mesh.federation.rotation.secret_replacement import (
-    limit_timeout,
     require_clusters,
     save_secrets,
     save_secrets_everywhere,
@@ -70,7 +70,8 @@ def get_steps(
     needed = [name for name in names if name != "certificates" or "ca" not in names]
     steps = dict.fromkeys(step for name in needed for step in rotations[name])
     return tuple(
-        backup_creation.STEP_FOR_NEW_CA if step is backup_creation.STEP and "ca" in names else step for step in steps
+        backup_creation.BACKUP_FOR_NEW_CA if step is backup_creation.BACKUP and "ca" in names else step
+        for step in steps
     )
 
 
@@ -106,7 +107,7 @@ def find_problem(context: Context, names: Sequence[str]) -> MeshkitError | None:
     """
     try:
         require_clusters(context)
-        check_context = context if token_rotation.TASK in names else limit_timeout(context)
+        check_context = context if token_rotation.TASK in names else verify_step.limit_timeout(context)
         with node_loss.watch(check_context) as watched:
             runner.run(watched, [step for step in STEPS if step.name == verify_step.TASK])
     except MeshkitError as error:
@@ -210,8 +211,7 @@ def _find_ca_obstacle(context: Context) -> str:
     chart = get_chart(context.federation)
     if chart.pods.reload_ca:
         services = mesh_ca.list_sidecar_services(context)
-        more = f" and {len(services) - MAX_NAMES} more" if len(services) > MAX_NAMES else ""
-        return f"you must then restart the sidecars of {', '.join(services[:MAX_NAMES])}{more}" if services else ""
+        return f"you must then restart the sidecars of {format_names(services, MAX_NAMES)}" if services else ""
     needs_restarts = chart.application_pods.plan_restarts(context, has_new_ca=False)
     return "you must restart your pods with sidecars during that rotation" if needs_restarts else ""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 
@@ -20,9 +20,6 @@ from meshkit.mesh.federation.install import gateway_replacement
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state_files import TOKEN_NAMES, FederationSecrets
 from meshkit.mesh.federation.steps import verify_step
-
-HEALTH_TIMEOUT_S = 60.0
-"""Seconds to wait for a healthy federation before and after a rotation, unless the rotation has restarted servers."""
 
 REJOIN_S = 180.0
 """Seconds in which a server whose node has returned rejoins the WAN pool. It took 100 s in the lab."""
@@ -87,11 +84,6 @@ class Replacement:
         return Step("revoke", f"revoked old {self.title}", lambda _: (change,), finish, expected_s=expected_s)
 
 
-def limit_timeout(context: Context) -> Context:
-    """Return a context that waits only HEALTH_TIMEOUT_S for the federation to become healthy."""
-    return replace(context, timeout_s=min(context.timeout_s, HEALTH_TIMEOUT_S))
-
-
 def require_clusters(context: Context) -> None:
     """Raise UnreachableError if a Kubernetes API server is unreachable.
 
@@ -123,7 +115,7 @@ def _check(context: Context) -> None:
     secrets = context.state.secrets()
     is_interrupted = secrets and secrets.retired.keys() & TOKEN_NAMES
     is_patient = is_interrupted or _has_any_returned_server(context)
-    verify_step.verify_pairs(context if is_patient else limit_timeout(context), ())
+    verify_step.verify_pairs(context if is_patient else verify_step.limit_timeout(context), ())
 
 
 def _has_any_returned_server(context: Context) -> bool:

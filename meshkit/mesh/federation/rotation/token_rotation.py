@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -27,7 +27,7 @@ from meshkit.clusters.procedures import Step
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import acl, consul_names
 from meshkit.mesh.federation import node_loss, secret_reload, state_directory
-from meshkit.mesh.federation.backup_creation import STEP as BACKUP
+from meshkit.mesh.federation.backup_creation import BACKUP
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import consul_timers, mesh_workloads
@@ -104,18 +104,23 @@ def _revoke(context: Context) -> None:
                 return f"{dc.name}: {problem}"
         delete_tokens(consul, old)
         get_chart(context.federation).server_tokens.delete(consul)
-        found = context.each(lambda dc: any(context.consul(dc.name).token(secret.reveal()) for secret in old))
-        left = [name for name, has_any in found.items() if has_any]
-        return f"old ACL tokens not deleted yet in {', '.join(left)}" if left else ""
+        left = find_holders(context, old)
+        return f"old ACL tokens not deleted yet in {left}" if left else ""
 
     context.wait(TASK, context.federation.name, pending)
 
 
-def delete_tokens(consul: Consul, secrets: Sequence[Secret]) -> None:
+def delete_tokens(consul: Consul, secrets: Collection[Secret]) -> None:
     """Delete the tokens that exist."""
     for secret in secrets:
         if found := consul.token(secret.reveal()):
             consul.delete_token(found["AccessorID"])
+
+
+def find_holders(context: Context, secrets: Collection[Secret]) -> str:
+    """Return the names of the datacenters that still have one of these tokens, separated by commas."""
+    found = context.select(lambda dc: any(context.consul(dc.name).token(secret.reveal()) for secret in secrets))
+    return ", ".join(dc.name for dc in found)
 
 
 RESTART = Change("update", "servers, mesh gateways and probes, which restart one after the other")

@@ -83,7 +83,7 @@ def issue(context: Context, datacenter: Datacenter, now: datetime) -> tuple[str,
         raise MeshkitError(text, hint="run the command again")
     profile = certs.load_profile("server")
     name = profile.common_name.format(datacenter=datacenter.name)
-    server = authority.issue(profile, server_certificates.create_sans(profile, datacenter), name, now)
+    server = authority.issue(profile, server_certificates.create_sans(datacenter), name, now)
     context.state.save_server_certificate(datacenter.name, *server)
     return server
 
@@ -100,10 +100,7 @@ def _find_successor(context: Context, datacenter: Datacenter, now: datetime) -> 
     if context.state.has_ca_key():
         return None
     current = server_certificates.read_future(context.kube[datacenter.name], datacenter).find_current(now)
-    sans = server_certificates.create_sans(certs.load_profile("server"), datacenter)
-    if current is None or any(certs.find_faults(current[0], sans, context.state.ca_certificate() or "", now)):
-        return None
-    return current
+    return None if current is None or server_certificates.find_faults(context, datacenter, current[0], now) else current
 
 
 def _read_clock(context: Context, datacenter: Datacenter) -> datetime:
@@ -114,12 +111,9 @@ def _find_change(context: Context, datacenter: Datacenter, now: datetime) -> Cha
     """Return the change that a datacenter needs. The step ``trust`` creates the first certificate."""
     secret = context.kube[datacenter.name].get(Ref("Secret", consul_names.SERVER_CERT, datacenter.namespace))
     pem = secret_text(secret, "tls.crt")
-    ca = context.state.ca_certificate() or ""
-    if not certs.is_issued_by(pem, ca):
+    if not certs.is_issued_by(pem, context.state.ca_certificate() or ""):
         return None
-    sans = server_certificates.create_sans(certs.load_profile("server"), datacenter)
-    faults = "; ".join(certs.find_faults(pem, sans, ca, now))
-    if faults:
+    if faults := server_certificates.find_faults(context, datacenter, pem, now):
         return Change("replace", "server certificate", datacenter.name, faults)
     outdated = secret_reload.find_outdated_servers(context, datacenter)
     why = f"{', '.join(outdated)} not using the new certificate yet"

@@ -16,10 +16,9 @@ from meshkit.base.errors import UnreachableError
 from meshkit.base.events import Progress
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import write_each
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -67,7 +66,7 @@ def act(context: Context) -> None:
     if chart.tokens.replicates_at_once and not context.federation.gitops:
         _require_data(context)
     context.each(lambda dc: release_objects.recreate(context, dc, addresses))
-    working = () if context.federation.gitops else _find_working(context)
+    working = [] if context.federation.gitops else _find_working(context)
     if working:
         _update_in_turn(context, working, addresses)
     others = [dc for dc in context.federation.datacenters if dc not in working]
@@ -123,9 +122,8 @@ def _require_data(context: Context) -> None:
             if not _is_recovering(context, primary):
                 return  # this run may repair the servers
             consul = None
-    secondaries = context.federation.secondaries
-    found = context.each(lambda dc: _can_have_data(context, dc), secondaries)
-    settings_step.require_data(context, consul, [dc for dc in secondaries if found[dc.name]])
+    secondaries = context.select(partial(_can_have_data, context), context.federation.secondaries)
+    settings_step.require_data(context, consul, secondaries)
 
 
 def _is_recovering(context: Context, primary: Datacenter) -> bool:
@@ -138,24 +136,21 @@ def _is_recovering(context: Context, primary: Datacenter) -> bool:
 
 def _can_have_data(context: Context, datacenter: Datacenter) -> bool:
     """Return whether a datacenter has servers, unless its first installation is incomplete and no server is ready."""
-    servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    servers = mesh_components.SERVERS.read(context, datacenter)
     if servers is None:
         return False
-    return bool(servers.get("status", {}).get("readyReplicas")) or mesh_components.has_object(
-        context, datacenter, "Deployment", PROBE
-    )
+    return bool(servers.get("status", {}).get("readyReplicas")) or mesh_components.has_probe(context, datacenter)
 
 
-def _find_working(context: Context) -> tuple[Datacenter, ...]:
+def _find_working(context: Context) -> list[Datacenter]:
     """Return the datacenters whose servers and gateways are ready, and the canary if its installation was complete."""
 
     def is_working(dc: Datacenter) -> bool:
-        if dc.name == context.canary and mesh_components.has_object(context, dc, "Deployment", PROBE):
+        if dc.name == context.canary and mesh_components.has_probe(context, dc):
             return True
         return not mesh_workloads.find_unready(context, dc, mesh_components.SERVERS, mesh_components.GATEWAYS)
 
-    found = context.each(is_working)
-    return tuple(dc for dc in context.federation.datacenters if found[dc.name])
+    return context.select(is_working)
 
 
 def _update_in_turn(context: Context, working: Sequence[Datacenter], addresses: Mapping[str, str]) -> None:
@@ -170,9 +165,7 @@ def _update_in_turn(context: Context, working: Sequence[Datacenter], addresses: 
     chosen = [dc for dc in working if dc.name in {*outdated, context.canary}] if outdated else []
     if not chosen:
         return
-    has_probes = all(
-        context.each(lambda dc: mesh_components.has_object(context, dc, "Deployment", PROBE), working).values()
-    )
+    has_probes = all(context.each(lambda dc: mesh_components.has_probe(context, dc), working).values())
     can_verify = has_probes and any(dc.primary for dc in working)
     is_verified = can_verify and (has_canary or not verify_step.find_failed_check(context, working))
 

@@ -21,7 +21,7 @@ from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.pod_problems import read_events
 from meshkit.mesh.consul import gateway_service
-from meshkit.mesh.consul.consul_names import GATEWAY, GATEWAY_SERVICE
+from meshkit.mesh.consul.consul_names import GATEWAY_SERVICE
 from meshkit.mesh.federation import mesh_components, mesh_manifests
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -84,7 +84,7 @@ def _wants_early(context: Context, datacenter: Datacenter) -> bool:
     if not get_chart(context.federation).gateways.are_ready_late:
         return False
     # Secondaries would wait for the primary's gateway although it already works.
-    deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
+    deployment = mesh_components.GATEWAYS.read(context, datacenter)
     return not (deployment and deployment.get("status", {}).get("availableReplicas"))
 
 

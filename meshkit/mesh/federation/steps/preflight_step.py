@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import kubectl, parse_version
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
@@ -35,7 +35,7 @@ MINIMUM_VERSION = (1, 25)
 def plan(context: Context) -> tuple[Change, ...]:
     """Check all clusters. Return what ``act`` deletes and tests, or raise an error with all problems."""
     deletions = check_clusters(context, has_consul=context.federation.gitops)
-    plan_network_test = get_chart(context.federation).preflight.plan_network_test
+    plan_network_test = get_chart(context.federation).network_test.plan
     dry_runs, tests = call_together(partial(admission_dry_runs.plan, context), partial(plan_network_test, context))
     return (*deletions, *dry_runs, *tests)
 
@@ -67,14 +67,8 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
     # The chart's version is certain only after all clusters responded.
     render = not helm_problems and not upgrades and len(seen) == len(context.federation.datacenters)
     problems += (*helm_problems, *chart_checks.find_problems(context, render=render, reachable=seen))
-    if len(problems) == 1:
-        raise problems[0]
     if problems:
-        raise CombinedError(
-            f"preflight found {len(problems)} problems and changed nothing",
-            tuple(problems),
-            hint="fix these problems, then run the command again",
-        )
+        raise admission_dry_runs.combine_problems(problems, "changed nothing")
     for note in (
         *cluster_requirements.create_notes(context.federation, seen),
         *cluster_requirements.recommend_stable_addresses(context.federation, seen),
@@ -90,7 +84,7 @@ def act(context: Context) -> None:
     if not context.federation.gitops:
         chart.preflight.delete_stale(context)
     admission_dry_runs.act(context)
-    chart.preflight.run_network_test(context)
+    chart.network_test.act(context)
 
 
 def _observe(context: Context, datacenter: Datacenter, *, has_consul: bool) -> ClusterFacts | MeshkitError:

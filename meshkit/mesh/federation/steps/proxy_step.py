@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import collect_together
-from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, PROBE, probe_service
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, probe_service
 from meshkit.mesh.federation import mesh_components, temporary_intentions
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
@@ -88,7 +88,7 @@ def act(context: Context) -> None:
 def _can_install_early(context: Context, datacenter: Datacenter) -> bool:
     """Return whether a datacenter gets its first probe, whose pod needs no injector and waits for Consul by itself."""
     needs_others = get_chart(context.federation).pods.admitting or context.federation.gitops
-    return not needs_others and not mesh_components.has_object(context, datacenter, "Deployment", PROBE)
+    return not needs_others and not mesh_components.has_probe(context, datacenter)
 
 
 def _wait_for_primary(context: Context) -> None:

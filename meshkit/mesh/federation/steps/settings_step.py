@@ -22,6 +22,7 @@ from meshkit.mesh.federation.charts import chart_choice
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_workloads
+from meshkit.mesh.federation.shared_state import read_secrets
 
 TASK = "settings"
 _DEFAULTS = "proxy-defaults with gateway mode local and keepalives"
@@ -139,7 +140,7 @@ def write_acls(context: Context, consul: Consul) -> None:
 
 
 def _write_token(context: Context, consul: Consul, spec: acl.TokenSpec) -> None:
-    secret = _secret(context, spec.name)
+    secret = read_secrets(context).tokens[spec.name].reveal()
     held = consul.token(secret)
     if held is None or not spec.matches(held):
         consul.write_token(secret, create_accessor(secret), spec.body())
@@ -147,7 +148,7 @@ def _write_token(context: Context, consul: Consul, spec: acl.TokenSpec) -> None:
 
 def _read_tokens(context: Context, consul: Consul) -> list[Manifest | None]:
     """Return what Consul stores for each of ``_tokens``."""
-    secrets = [_secret(context, spec.name) for spec in _tokens(context)]
+    secrets = [read_secrets(context).tokens[spec.name].reveal() for spec in _tokens(context)]
     return call_each(consul.token, secrets, limit=PER_SERVER)
 
 
@@ -179,14 +180,6 @@ def _with_default_deny(entry: Manifest | None) -> Manifest | None:
 def _tokens(context: Context) -> tuple[acl.TokenSpec, ...]:
     federation = context.federation
     return get_chart(federation).tokens.create_specs([dc.name for dc in federation.datacenters])
-
-
-def _secret(context: Context, token: str) -> str:
-    held = context.state.secrets()
-    if held is None:
-        hint = "restore the state directory from a backup"
-        raise MeshkitError(f"the state directory {context.state.path} contains no tokens", hint=hint)
-    return held.tokens[token].reveal()
 
 
 def create_accessor(secret: str) -> str:

@@ -23,6 +23,7 @@ from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import mesh_manifests, server_certificates, server_policy, shared_state
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.state_files import get_certificate_file
 from meshkit.mesh.federation.steps import certificate_step
 from meshkit.mesh.pki import certs
 from meshkit.mesh.pki.authority import Series
@@ -91,7 +92,7 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
         return
     for manifest in create_manifests(context, datacenter):
         secret = secrets.get(manifest["metadata"]["name"]) if manifest["kind"] == "Secret" else None
-        found = secret or _find(context, datacenter, manifest)
+        found = secret or kube.get(mesh_manifests.get_ref(manifest))
         if mesh_manifests.needs_apply(manifest, found):
             what = f"{manifest['kind']} {manifest['metadata']['name']}"
             yield Change("update" if found else "create", what, datacenter.name)
@@ -114,7 +115,7 @@ def _apply(context: Context, datacenter: Datacenter, now: datetime) -> None:
 
 
 def _apply_object(context: Context, datacenter: Datacenter, manifest: Manifest) -> None:
-    if mesh_manifests.needs_apply(manifest, _find(context, datacenter, manifest)):
+    if mesh_manifests.needs_apply(manifest, context.kube[datacenter.name].get(mesh_manifests.get_ref(manifest))):
         context.kube[datacenter.name].apply(manifest)
 
 
@@ -129,7 +130,8 @@ def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manif
     held = state.secrets()
     server = state.server_certificate(datacenter.name)
     if certificate is None or held is None or server is None:
-        raise _create_state_error(context)
+        text = f"the state directory {state.path} changed while meshkit used it"
+        raise MeshkitError(text, hint="run the command again")
     kube = context.kube[datacenter.name]
     # Don't label an existing namespace, because destroy would delete it.
     if kube.get(Ref("Namespace", datacenter.namespace)) is None:
@@ -149,32 +151,18 @@ def use_future_certificate(context: Context, datacenter: Datacenter, now: dateti
 
 def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, *, pem: str, key: str) -> None:
     """Use a server certificate if it is valid and newer, because the keeper or another machine renewed it."""
-    certificate = context.state.ca_certificate() or ""
     ours = context.state.server_certificate(datacenter.name)
-    sans = server_certificates.create_sans(certs.load_profile("server"), datacenter)
-    if not certs.is_pair(pem, key) or any(certs.find_faults(pem, sans, certificate, now)):
+    if not certs.is_pair(pem, key) or server_certificates.find_faults(context, datacenter, pem, now):
         return
     is_valid = not _find_certificate_faults(context, datacenter, now)
     if ours and is_valid and certs.inspect(pem).not_before <= certs.inspect(ours[0]).not_before:
         return
-    context.state.use({f"server-{datacenter.name}.pem": f"{pem}{key}".encode()})
-
-
-def _find(context: Context, datacenter: Datacenter, manifest: Manifest) -> Manifest | None:
-    meta = manifest["metadata"]
-    return context.kube[datacenter.name].get(Ref(manifest["kind"], meta["name"], meta.get("namespace", "")))
+    context.state.use({get_certificate_file(datacenter.name): f"{pem}{key}".encode()})
 
 
 def _find_certificate_faults(context: Context, datacenter: Datacenter, now: datetime) -> str:
     """Return why the datacenter needs a new server certificate, or an empty string."""
     server = context.state.server_certificate(datacenter.name)
-    certificate = context.state.ca_certificate()
-    if server is None or certificate is None:
+    if server is None or context.state.ca_certificate() is None:
         return "there is no certificate yet"
-    sans = server_certificates.create_sans(certs.load_profile("server"), datacenter)
-    return "; ".join(certs.find_faults(server[0], sans, certificate, now))
-
-
-def _create_state_error(context: Context) -> MeshkitError:
-    text = f"the state directory {context.state.path} changed while meshkit used it"
-    return MeshkitError(text, hint="run the command again")
+    return server_certificates.find_faults(context, datacenter, server[0], now)

@@ -34,6 +34,9 @@ ADDRESS_WAIT_S = 180.0
 The wait has a limit because some datacenters never accept the new address of a replaced server.
 """
 
+HEALTH_TIMEOUT_S = 60.0
+"""Seconds to wait for a federation that should already be healthy, as before a rotation or an upgrade."""
+
 
 def plan(_: Context) -> tuple[Change, ...]:
     """Return the requests between datacenters as one change, because every run sends them."""
@@ -58,6 +61,11 @@ def verify_pairs(context: Context, pairs: Sequence[Pair], datacenters: Sequence[
     """
     _wait_until_healthy(context, datacenters)
     try_requests(context, context.consul(context.federation.primary.name), pairs)
+
+
+def limit_timeout(context: Context) -> Context:
+    """Return a context that waits only HEALTH_TIMEOUT_S for the federation to become healthy."""
+    return replace(context, timeout_s=min(context.timeout_s, HEALTH_TIMEOUT_S))
 
 
 def _wait_until_healthy(context: Context, datacenters: Sequence[Datacenter]) -> None:
@@ -106,8 +114,7 @@ def find_failed_check(context: Context, datacenters: Sequence[Datacenter] = ()) 
 
 
 def _observe(context: Context, datacenters: Sequence[Datacenter]) -> FederationState:
-    chosen = replace(context.federation, datacenters=tuple(datacenters or context.federation.datacenters))
-    return observe(replace(context, federation=chosen))
+    return observe(context.limit_to(*datacenters or context.clusters))
 
 
 def _omit_old_servers(state: FederationState) -> FederationState:

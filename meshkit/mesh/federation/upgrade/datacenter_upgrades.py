@@ -30,8 +30,6 @@ from meshkit.mesh.federation.upgrade_commands import format_command
 
 TASK = "upgrade"
 EXPECTED_S = 60.0
-HEALTH_TIMEOUT_S = 60.0
-"""The time in seconds that a federation has to become healthy before an upgrade."""
 
 
 def check_health(context: Context, moves: Sequence[DatacenterUpgrade] = ()) -> None:
@@ -46,9 +44,7 @@ def check_health(context: Context, moves: Sequence[DatacenterUpgrade] = ()) -> N
         context.each(
             lambda dc: mesh_workloads.wait_until_ready(context, TASK, dc, *mesh_workloads.get_workloads(context)), begun
         )
-        verify_step.verify_pairs(
-            replace(context, timeout_s=min(context.timeout_s, HEALTH_TIMEOUT_S)), context.federation.pairs
-        )
+        verify_step.verify_pairs(verify_step.limit_timeout(context), context.federation.pairs)
     except MeshkitError as error:
         raise MeshkitError(
             f"can't start the upgrade: the federation is unhealthy: {error.message}",

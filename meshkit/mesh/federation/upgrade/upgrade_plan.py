@@ -13,11 +13,11 @@ from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError, U
 from meshkit.base.events import Note
 from meshkit.base.model.changes import DatacenterUpgrade, InstalledVersion, UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.rollout import get_groups
 from meshkit.mesh.consul import mesh_images, versions
-from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, SERVERS
+from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
 from meshkit.mesh.consul.versions import parse_series
+from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.preflight import admission_dry_runs, chart_checks
@@ -165,8 +165,7 @@ def keep_release_series(context: Context) -> Context:
         return apply_target(federation, dc, target)
 
     kept = context.each(keep)
-    datacenters = tuple(kept[dc.name] for dc in federation.datacenters)
-    return replace(context, federation=replace(federation, datacenters=datacenters))
+    return context.limit_to(*(kept[dc.name] for dc in federation.datacenters))
 
 
 def read_running_version(context: Context, datacenter: Datacenter) -> InstalledVersion:
@@ -180,12 +179,12 @@ def read_running_version(context: Context, datacenter: Datacenter) -> InstalledV
 
 
 def _read_server_version(context: Context, datacenter: Datacenter) -> str:
-    found = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    found = mesh_components.SERVERS.read(context, datacenter)
     if found is None:
         raise MeshkitError(
             "the cluster has no Consul servers", hint="install Consul: meshkit federate", scope=datacenter.name
         )
-    return mesh_images.get_server_version(found["spec"]["template"]["spec"]["containers"])
+    return mesh_images.get_server_version(found)
 
 
 def _explain_refusal(move: DatacenterUpgrade) -> str:

@@ -303,5 +303,5 @@ def _list_certificates(secret: Object) -> list[str]:
     """Return only certificates, also if a user has put a key into the same file."""
     data = secret.get("data") or {}
     keys = ["tls.crt"] if "tls.crt" in data else sorted(key for key in data if key.endswith(".crt"))
-    text = "".join(base64.b64decode(data[key] or "").decode("ascii", errors="ignore") for key in keys)
+    text = "".join(_decode(secret, key) for key in keys)
     return [f"{each}\n" for each in CERTIFICATE.findall(text)]

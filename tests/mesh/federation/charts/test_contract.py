@@ -189,7 +189,7 @@ def test_installed_chart_needs_no_repair(chart, installed):
     context = installed.context()
     primary = context.federation.primary
     assert chart.webhook.plan(context) == ()
-    assert chart.preflight.plan_network_test(context) == ()
+    assert chart.network_test.plan(context) == ()
     assert not chart.preflight.find_stale(context, context.clusters).deletions
     assert not chart.gateways.registration.list_abandoned(context, primary)
 

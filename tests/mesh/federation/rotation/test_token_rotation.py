@@ -16,9 +16,10 @@ from meshkit.base.errors import DeadlineError, UnreachableError
 from meshkit.mesh.consul.consul_names import SERVER_SELECTOR
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.rotation import rotation_plans
-from meshkit.mesh.federation.rotation.secret_replacement import CHECK, HEALTH_TIMEOUT_S
+from meshkit.mesh.federation.rotation.secret_replacement import CHECK
 from meshkit.mesh.federation.rotation.token_rotation import STEPS
 from meshkit.mesh.federation.state_files import FederationSecrets
+from meshkit.mesh.federation.steps.verify_step import HEALTH_TIMEOUT_S
 
 
 def secrets(mesh: FakeFederation) -> FederationSecrets:

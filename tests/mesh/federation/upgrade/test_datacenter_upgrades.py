@@ -79,14 +79,14 @@ def test_plan_starts_with_primary_and_changes_nothing(mesh: FakeFederation) -> N
 def test_upgrade_verifies_each_datacenter(monkeypatch: pytest.MonkeyPatch) -> None:
     mesh = create_mesh(("aks", "eks", "gke"))
     seen: list[tuple[str, dict[str, str]]] = []
-    prove = datacenter_upgrades.verify.verify_pairs
+    prove = datacenter_upgrades.verify_step.verify_pairs
 
     def watched(opened: Context, pairs: Any, working: Any) -> None:
         seen.append(("+".join(sorted({dc.name for pair in pairs for dc in pair})), versions(mesh)))
         assert len(pairs) == 4
         prove(opened, pairs, working)
 
-    monkeypatch.setattr(datacenter_upgrades.verify, "verify_pairs", watched)
+    monkeypatch.setattr(datacenter_upgrades.verify_step, "verify_pairs", watched)
     upgrade(mesh)
     assert [set(at.values()) for _, at in seen] == [{"1.22.7", "1.22.8"}, {"1.22.7", "1.22.8"}, {"1.22.8"}]
     assert [at["aks"] for _, at in seen] == ["1.22.8"] * 3

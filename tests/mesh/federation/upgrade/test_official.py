@@ -47,9 +47,9 @@ def charts(mesh: FakeFederation) -> dict[str, str]:
 
 def test_secondary_is_upgraded_after_primary_is_verified(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[dict[str, str]] = []
-    prove = datacenter_upgrades.verify.verify_pairs
+    prove = datacenter_upgrades.verify_step.verify_pairs
     monkeypatch.setattr(
-        datacenter_upgrades.verify, "verify_pairs", lambda *given: (seen.append(charts(mesh)), prove(*given))
+        datacenter_upgrades.verify_step, "verify_pairs", lambda *given: (seen.append(charts(mesh)), prove(*given))
     )
     opened = context(mesh)
     moves = upgrade_plan.create_plan(opened, NEW)

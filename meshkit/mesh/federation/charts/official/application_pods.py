@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
@@ -116,8 +117,7 @@ def find_without_sidecars(context: Context) -> dict[str, list[ApplicationPod]]:
 
 def describe_missing_sidecars(pods: Sequence[ApplicationPod]) -> str:
     """Return a text with the first of a datacenter's pods from ``find_without_sidecars``."""
-    more = f" and {len(pods) - MAX_NAMES} more" if len(pods) > MAX_NAMES else ""
-    return f"these pods ask for a sidecar, but have none: {', '.join(pod.name for pod in pods[:MAX_NAMES])}{more}"
+    return f"these pods ask for a sidecar, but have none: {format_names([pod.name for pod in pods], MAX_NAMES)}"
 
 
 def _find_without_sidecar(context: Context, dc: Datacenter) -> list[ApplicationPod]:

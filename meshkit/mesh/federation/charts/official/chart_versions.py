@@ -8,14 +8,9 @@ from __future__ import annotations
 from meshkit.base.errors import UsageError
 from meshkit.mesh.consul import versions
 
-REPOSITORY = versions.CHART_REPOSITORY
-"""The URL of HashiCorp's chart repository."""
-
 DEFAULT = versions.DEFAULTS.chart
 """The default chart version for new federations."""
 
-COLLECTOR_VERSION = versions.CHART_COLLECTOR
-"""The version of the telemetry collector."""
 
 VERSIONS = tuple(versions.CHART_CONSUL)
 """The listed chart versions, oldest first. Existing federations can have those with defects, so they are included."""

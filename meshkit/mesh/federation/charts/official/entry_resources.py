@@ -42,7 +42,6 @@ MIGRATE = f"{GROUP}/migrate-entry"
 DATACENTER = f"{GROUP}/source-datacenter"
 """The metadata key of a config entry that names the datacenter of its custom resource."""
 
-FINALIZER = f"finalizers.{GROUP}"
 Resource = dict[str, Any]
 
 _LEGAL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")

@@ -22,12 +22,11 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul import versions
-from meshkit.mesh.consul.common_values import Values
+from meshkit.mesh.consul.common_values import Values, nest_values
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
-from meshkit.mesh.federation.charts.official.custom_resources import CRD_KIND, get_helm_release
+from meshkit.mesh.federation.charts.official.custom_resources import CRD_KIND, GATEWAY_GROUP, get_helm_release
 from meshkit.mesh.federation.context import Context
 
-GROUP = "gateway.networking.k8s.io"
 GATEWAYS = "gateways"
 TCP_ROUTES = "tcproutes"
 TCP_VERSION = "v1alpha2"
@@ -82,8 +81,8 @@ def get_crds(version: str, values: Mapping[str, Any]) -> ChartCrds:
 def _create_exclusion(version: str, foreign: Mapping[str, Collection[str]]) -> Values:
     """Return the values with which the chart uses the CRDs of others. ``foreign`` has their API versions by kind."""
     if _needs_tcp_routes(version):
-        return _nest({_EXTERNAL: False, _NON_STANDARD: TCP_ROUTES not in foreign})
-    return _nest({_INSTALL: False, _TCP: TCP_VERSION in foreign.get(TCP_ROUTES, ())})
+        return nest_values({_EXTERNAL: False, _NON_STANDARD: TCP_ROUTES not in foreign})
+    return nest_values({_INSTALL: False, _TCP: TCP_VERSION in foreign.get(TCP_ROUTES, ())})
 
 
 def keep_choice(values: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -91,19 +90,7 @@ def keep_choice(values: Mapping[str, Any], before: Mapping[str, Any]) -> Mapping
     paths = (_EXTERNAL, _NON_STANDARD, _INSTALL, _TCP)
     kept = {path: found for path in paths if (found := get_value(before, path)) is not None}
     is_set = any(get_value(values, path) is not None for path in paths)
-    return values if is_set or not kept else merge_values(_nest(kept), values)
-
-
-def _nest(flat: Mapping[str, Any]) -> Values:
-    """Return nested values for dotted paths."""
-    values: Values = {}
-    for path, value in flat.items():
-        *parents, key = path.split(".")
-        inner = values
-        for parent in parents:
-            inner = inner.setdefault(parent, {})
-        inner[key] = value
-    return values
+    return values if is_set or not kept else merge_values(nest_values(kept), values)
 
 
 _CHART_LABELS = {"app": "consul", "release": CONSUL_RELEASE}
@@ -123,7 +110,7 @@ def exclude_existing_crds(context: Context) -> Federation:
     """Return the federation with values that keep the chart from installing existing CRDs. The user's values win."""
 
     def complete(dc: Datacenter) -> Datacenter:
-        found = _read(context, dc)
+        found = _read_crds(context, dc)
         version = context.federation.with_chart_of(dc).chart_version
         if found is None or not found.foreign or not _find_problem(dc, version, found):
             return dc
@@ -141,7 +128,7 @@ def find_problems(context: Context, datacenters: Iterable[Datacenter]) -> Iterat
     """Yield an error for each cluster in which Helm or the injector would fail because of these CRDs."""
 
     def check(dc: Datacenter) -> MeshkitError | None:
-        found = _read(context, dc)
+        found = _read_crds(context, dc)
         return _find_problem(dc, context.federation.with_chart_of(dc).chart_version, found) if found else None
 
     yield from filter(None, context.each(check, datacenters).values())
@@ -151,7 +138,7 @@ def require_admission(kube: Kube, federation: Federation, datacenter: Datacenter
     """Raise MeshkitError if an admission policy denies one of the Gateway API's CRDs that the chart would create."""
     for crd in rendered:
         name = crd["metadata"]["name"]
-        if crd["kind"] != CRD_KIND or not name.endswith(f".{GROUP}") or kube.get(Ref(CRD_KIND, name)):
+        if crd["kind"] != CRD_KIND or not name.endswith(f".{GATEWAY_GROUP}") or kube.get(Ref(CRD_KIND, name)):
             continue
         try:
             kube.validate(crd)
@@ -169,16 +156,16 @@ def require_admission(kube: Kube, federation: Federation, datacenter: Datacenter
             ) from error
 
 
-def _read(context: Context, dc: Datacenter) -> _Existing | None:
+def _read_crds(context: Context, dc: Datacenter) -> _Existing | None:
     """Return a cluster's CRDs. Return None if the chart has installed them, or after errors that preflight reports."""
     own = set[str]()
     foreign = dict[str, Collection[str]]()
     try:
         kube = context.kube[dc.name]
-        if GROUP not in kube.api_groups():
+        if GATEWAY_GROUP not in kube.api_groups():
             return _Existing()
         for kind in dict.fromkeys((GATEWAYS, *KINDS)):
-            crd = kube.get(Ref(CRD_KIND, f"{kind}.{GROUP}"))
+            crd = kube.get(Ref(CRD_KIND, f"{kind}.{GATEWAY_GROUP}"))
             if crd and _is_own(context.federation, dc, crd):
                 if kind == GATEWAYS:
                     return None
@@ -198,18 +185,19 @@ def _is_own(federation: Federation, dc: Datacenter, crd: Manifest) -> bool:
     return _CHART_LABELS.items() <= (get_value(crd, "metadata.labels") or {}).items()
 
 
-def _get_crds(dc: Datacenter, version: str, values: Mapping[str, Any]) -> ChartCrds:
+def _get_crds_on_platform(dc: Datacenter, version: str, values: Mapping[str, Any]) -> ChartCrds:
     platform = get_platform(dc.platform)
     return get_crds(version, merge_values(platform.values if platform else {}, values))
 
 
 def _find_dropped(dc: Datacenter, version: str, found: _Existing, values: Mapping[str, Any]) -> list[str]:
     """Return the release's CRDs that Helm would delete with other values."""
-    return [f"{kind}.{GROUP}" for kind in found.own if kind not in _get_crds(dc, version, values).installed]
+    installed = _get_crds_on_platform(dc, version, values).installed
+    return [f"{kind}.{GATEWAY_GROUP}" for kind in found.own if kind not in installed]
 
 
 def _find_problem(dc: Datacenter, version: str, found: _Existing) -> MeshkitError | None:
-    chart = _get_crds(dc, version, dc.values)
+    chart = _get_crds_on_platform(dc, version, dc.values)
     exclusion = _create_exclusion(version, found.foreign)
     better = merge_values(dc.values, exclusion)
     setting = f"add this to datacenters.{dc.name}.values in mesh.yaml: {json.dumps(exclusion)}"
@@ -220,7 +208,7 @@ def _find_problem(dc: Datacenter, version: str, found: _Existing) -> MeshkitErro
         text = f"the official chart {version} would install CRDs of the Gateway API that already exist"
         return MeshkitError(f"{text}: {', '.join(taken)}", hint=setting, scope=dc.name)
     if missing := _find_unserved(chart, found):
-        remaining = _find_unserved(_get_crds(dc, version, better), found)
+        remaining = _find_unserved(_get_crds_on_platform(dc, version, better), found)
         names = ", ".join(f"{kind} {chart.watched[kind]}" for kind in missing)
         return MeshkitError(
             f"the injector of the official chart {version} needs kinds of the Gateway API that the cluster doesn't "

@@ -12,12 +12,11 @@ from contextlib import suppress
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import get_latest_start, is_ready, merge_values
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.mesh.consul import acl
 from meshkit.mesh.consul.consul_names import (
     CONSUL_OBJECTS,
     ENDPOINTS_CONTROLLER,
-    GATEWAY,
     GATEWAY_SELECTOR,
     LOCAL_AUTH_METHOD,
     SERVER_SELECTOR,
@@ -69,7 +68,7 @@ def deregister(context: Context, task: str, datacenter: Datacenter, old: Manifes
 
 def list_abandoned(context: Context, datacenter: Datacenter) -> list[Manifest]:
     """Return the gateways that have lost the controller's label."""
-    deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
+    deployment = mesh_components.GATEWAYS.read(context, datacenter)
     if deployment is None or CONTROLLER_LABEL not in deployment["spec"]["template"]["metadata"]["labels"]:
         return []
     pods = mesh_components.list_pods(context, datacenter, GATEWAY_SELECTOR)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import suppress
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.consul.consul_names import NETWORK_TEST, PROBE
+from meshkit.mesh.consul.consul_names import NETWORK_TEST
 from meshkit.mesh.federation import mesh_components
 from meshkit.mesh.federation.context import Context
 
@@ -23,22 +22,20 @@ WEBHOOK = Ref(WEBHOOK_KIND, NETWORK_TEST)
 
 def find_new(context: Context) -> list[Datacenter]:
     """Return the datacenters without a mesh probe. meshkit installs the probe only after Consul's injector works."""
-    found = context.each(lambda dc: mesh_components.has_object(context, dc, "Deployment", PROBE))
-    return [dc for dc in context.federation.datacenters if not found[dc.name]]
+    return context.select(lambda dc: not mesh_components.has_probe(context, dc))
 
 
-def plan(context: Context, new: Sequence[Datacenter]) -> tuple[Change, ...]:
-    """Return the webhooks that killed runs have left in the datacenters from ``find_new``."""
-    why = "left by an interrupted run"
-    return tuple(Change("delete", str(WEBHOOK), dc.name, why) for dc in _find_left(context, new))
+def plan(context: Context) -> tuple[Change, ...]:
+    """Return the webhooks that killed runs have left."""
+    return tuple(Change("delete", str(WEBHOOK), dc.name, "left by an interrupted run") for dc in _find_left(context))
 
 
-def act(context: Context, new: Sequence[Datacenter]) -> None:
-    """Delete the objects that killed runs have left in the datacenters from ``find_new``."""
-    context.each(lambda dc: delete(context, dc), _find_left(context, new))
+def act(context: Context) -> None:
+    """Delete the objects that killed runs have left."""
+    context.each(lambda dc: delete(context, dc), _find_left(context))
 
 
-def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
+def _find_left(context: Context) -> list[Datacenter]:
     """Return the datacenters that have the webhook of a killed run. That run may have used the other chart."""
 
     def has_webhook(dc: Datacenter) -> bool:
@@ -47,8 +44,7 @@ def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
         except ForbiddenError:  # the light chart doesn't need this permission
             return False
 
-    found = context.each(has_webhook, new)
-    return [dc for dc in new if found[dc.name]]
+    return context.select(has_webhook, find_new(context))
 
 
 def delete(context: Context, dc: Datacenter) -> None:

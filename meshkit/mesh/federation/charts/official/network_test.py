@@ -26,7 +26,7 @@ import yaml
 
 from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError
 from meshkit.base.events import Note, Progress
-from meshkit.base.kubernetes import MANAGED, get_value
+from meshkit.base.kubernetes import MANAGED, get_name, get_value, is_selected
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
@@ -45,6 +45,7 @@ from meshkit.mesh.federation.charts.official.network_cleanup import CLIENT, LIST
 from meshkit.mesh.federation.charts.official.official_values import SERVER_USER, create_values
 from meshkit.mesh.federation.context import CONSUL_PODS, Context
 
+TASK = "preflight"
 SKIP = "MESHKIT_SKIP_NETWORK_TEST"
 
 
@@ -58,10 +59,9 @@ class _Scope:
 
 def plan(context: Context) -> tuple[Change, ...]:
     """Return the tests that ``act`` runs, and the webhooks of killed runs that it deletes."""
-    new = network_cleanup.find_new(context)
-    scope = _find_scope(context, new)
+    scope = _find_scope(context)
     why = "not tested yet, because the test needs a pod"
-    changes = list(network_cleanup.plan(context, new))
+    changes = list(network_cleanup.plan(context))
     changes += (Change("verify", PORT_TEST, dc.name, why) for dc in scope.ports)
     doubts = context.each(lambda dc: _find_doubt(context, scope.urls[dc]), scope.urls)
     for dc, url in scope.urls.items():
@@ -75,10 +75,9 @@ def act(context: Context) -> None:
 
     Report a test that has no result with a note, because the installation may still succeed.
     """
-    new = network_cleanup.find_new(context)
     primary = context.federation.primary
-    scope = _find_scope(context, new)
-    network_cleanup.act(context, new)
+    scope = _find_scope(context)
+    network_cleanup.act(context)
     context.each(lambda dc: new_namespaces.create_namespace(context, dc), scope.ports)
     involved = [dc for dc in context.federation.datacenters if dc in scope.ports or (dc is primary and scope.urls)]
 
@@ -105,12 +104,13 @@ def _combine(context: Context, problems: tuple[MeshkitError, ...]) -> CombinedEr
     return CombinedError(text, problems, hint=hint)
 
 
-def _find_scope(context: Context, new: Sequence[Datacenter]) -> _Scope:
+def _find_scope(context: Context) -> _Scope:
     """Return the connections that Consul doesn't use yet."""
     federation = context.federation
     identity = context.state.identity()
     if os.environ.get(SKIP) == "1":
         return _Scope((), {})
+    new = network_cleanup.find_new(context)
     before = {dc.name: _get_url(dc) for dc in identity.federation.secondaries} if identity else {}
     has_new_primary = federation.primary in new
     changed = (dc for dc in federation.secondaries if has_new_primary or dc in new or _has_moved(dc, before))
@@ -132,7 +132,6 @@ def _find_doubt(context: Context, url: str) -> str:
         return "the URL is invalid"
 
 
-TASK = "preflight"
 START_S = 90.0
 """Seconds for which to wait for the pods. They need that long only if a node must start or pulls the image slowly."""
 
@@ -542,21 +541,13 @@ def find_unequal_policies(policies: Sequence[Manifest], real: Mapping[str, str],
     meshkit's own policy blocks nothing that the test sends.
     """
     known = {*real, *test}
-    return [
-        policy["metadata"]["name"]
-        for policy in policies
-        if not is_managed(policy["metadata"])
-        and _matches(selector := policy["spec"].get("podSelector") or {}, real, known) != _matches(selector, test)
-    ]
 
+    def is_unequal(selector: Manifest) -> bool:
+        on_known_labels = {
+            "matchLabels": {key: value for key, value in (selector.get("matchLabels") or {}).items() if key in known},
+            "matchExpressions": [each for each in selector.get("matchExpressions") or () if each["key"] in known],
+        }
+        return is_selected(on_known_labels, real) != is_selected(selector, test)
 
-def _matches(selector: Manifest, labels: Mapping[str, str], known: Iterable[str] | None = None) -> bool:
-    """Return whether a label selector matches. With ``known``, ignore the requirements for other keys."""
-    equal = ({"key": k, "operator": "In", "values": [v]} for k, v in (selector.get("matchLabels") or {}).items())
-    for rule in (*equal, *(selector.get("matchExpressions") or ())):
-        key = rule["key"]
-        operator = rule["operator"]
-        has = labels.get(key) in rule["values"] if operator in ("In", "NotIn") else key in labels
-        if has != (operator in ("In", "Exists")) and (known is None or key in known):
-            return False
-    return True
+    foreign = (policy for policy in policies if not is_managed(policy["metadata"]))
+    return [get_name(policy) for policy in foreign if is_unequal(policy["spec"].get("podSelector") or {})]

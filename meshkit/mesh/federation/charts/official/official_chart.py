@@ -22,6 +22,7 @@ from meshkit.mesh.federation.charts.official import (
     chart_versions,
     gateway_api,
     gateway_registration,
+    network_test,
     official_installation,
     official_preflight,
     official_removal,
@@ -56,7 +57,7 @@ def complete_settings(context: Context) -> Federation:
 
 def _complete_datacenter(context: Context, datacenter: Datacenter) -> Datacenter:
     """Return the datacenter with the settings that only the official chart needs."""
-    api_server = datacenter.api_server or _api_server(context, datacenter)
+    api_server = datacenter.api_server or _find_api_server(context, datacenter)
     return _add_feature_values(context, replace(datacenter, api_server=api_server))
 
 
@@ -76,7 +77,7 @@ def _note_defect(context: Context) -> None:
         context.observe(Note(f"{text}. To replace the chart, run: meshkit upgrade --chart-version {defect.fixed_in}"))
 
 
-def _api_server(context: Context, datacenter: Datacenter) -> str:
+def _find_api_server(context: Context, datacenter: Datacenter) -> str:
     """Return the API server's URL from the kubeconfig, or from the cluster if the kubeconfig has a loopback address.
 
     kind and tunnels use loopback addresses. Return an empty string if the URL is unknown.
@@ -160,6 +161,7 @@ OFFICIAL = ConsulChart(
     source=official_source,
     values=official_values,
     preflight=official_preflight,
+    network_test=network_test,
     webhook=pod_webhook,
     installation=official_installation,
     config_entries=resource_store,

@@ -34,11 +34,6 @@ def start(context: Context, task: str, datacenter: Datacenter, wanted: ReleaseSp
         start_install(context, task, datacenter, wanted)
 
 
-def wait_for_jobs(context: Context, task: str, datacenter: Datacenter) -> None:
-    """Wait until helm and all its hooks have ended."""
-    wait_for_hooks(context, task, datacenter)
-
-
 def watch_pods(context: Context, datacenters: Sequence[Datacenter]) -> Context:
     """Return a context whose waits watch all pods of the chart in these datacenters.
 
@@ -124,7 +119,7 @@ def start_install(context: Context, task: str, datacenter: Datacenter, wanted: R
     context.wait(task, datacenter.name, pending, pods=None if is_upgrade else {datacenter.name: CONSUL_OBJECTS})
 
 
-def wait_for_hooks(context: Context, task: str, datacenter: Datacenter) -> None:
+def wait_for_jobs(context: Context, task: str, datacenter: Datacenter) -> None:
     """Wait until helm and all its hooks have ended. Errors contain the log of the pod that failed."""
     logs: dict[str, list[str]] = {}
 

@@ -8,7 +8,6 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_title
 from meshkit.clusters.backends.client_protocols import Kube, Permission
@@ -19,7 +18,6 @@ from meshkit.mesh.federation.charts.official import (
     chart_versions,
     entry_resources,
     gateway_api,
-    network_test,
     official_source,
     official_values,
     pod_webhook,
@@ -107,16 +105,6 @@ def delete_stale(context: Context) -> None:
     found = _read_stale(context, context.federation.datacenters)
     stale = {each.datacenter: each for each in found if any(stale_resources.list_deletions(each))}
     context.each(lambda dc: stale_resources.delete(context, stale[dc]), stale)
-
-
-def plan_network_test(context: Context) -> tuple[Change, ...]:
-    """Return the connections to test, and the webhooks of killed runs to delete."""
-    return network_test.plan(context)
-
-
-def run_network_test(context: Context) -> None:
-    """Test the connections to the injectors and to the secondaries' API servers."""
-    network_test.act(context)
 
 
 def _read_stale(context: Context, datacenters: Sequence[Datacenter]) -> list[StaleResources]:

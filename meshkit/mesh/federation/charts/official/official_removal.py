@@ -7,8 +7,9 @@ the controller and removes the finalizers itself.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.events import Note, Progress
 from meshkit.base.model.changes import Deletion
@@ -21,6 +22,7 @@ from meshkit.mesh.consul.consul_names import (
     INJECTOR,
     INJECTOR_SELECTOR,
     NETWORK_TEST,
+    WEBHOOK_KINDS,
     auth_method,
 )
 from meshkit.mesh.federation.charts.official import custom_resources, pod_webhook, resource_store
@@ -32,7 +34,6 @@ CONTROLLER_TIMEOUT_S = 60.0
 """The time in seconds that the controller has to delete config entries. It retries at least every 5 s."""
 
 FORCE_TIMEOUT_S = 60.0
-WEBHOOKS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 CONTROL_PLANE_SELECTOR = "managed-by=consul-k8s"
 """The label selector for Secrets that the chart's programs created."""
 
@@ -193,15 +194,9 @@ def _describe_leftovers(found: Iterable[CustomResource]) -> str:
     return f"not deleted yet: {format_names(names, MAX_NAMES)}" if names else ""
 
 
-def format_names(names: Sequence[str], shown: int) -> str:
-    """Return text with the first ``shown`` names and the number of further names."""
-    more = f" and {len(names) - shown} more" if len(names) > shown else ""
-    return f"{', '.join(names[:shown])}{more}"
-
-
 def _remove_webhooks(kube: Kube, dc: Datacenter) -> None:
     """Delete the injector's webhooks. All releases use the same webhook names, so check the release."""
-    for kind in WEBHOOKS:
+    for kind in WEBHOOK_KINDS:
         found = kube.get(Ref(kind, INJECTOR))
         if found and custom_resources.get_helm_release(found) in (_get_release(dc), ""):
             kube.delete(Ref(kind, INJECTOR))

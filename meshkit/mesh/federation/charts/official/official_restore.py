@@ -166,7 +166,7 @@ def log_in(
     context: Context, datacenter: Datacenter, release: ReleaseSpec, old: Sequence[Manifest], actions: RestoreActions
 ) -> None:
     """Run the chart's Job that sets up ACLs, restart the chart's pods that use Consul, and delete their old tokens."""
-    official_installation.wait_for_hooks(context, TASK, datacenter)
+    official_installation.wait_for_jobs(context, TASK, datacenter)
     _run_acl_job(context, datacenter, release)
     actions.restart_clients(context, datacenter)
     for token in old:

@@ -15,6 +15,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Helm
 from meshkit.deploy import chart_files
 from meshkit.deploy.helm_releases import compute_digest
+from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.consul_names import CONSUL_CHART
 from meshkit.mesh.federation import state_directory
 from meshkit.mesh.federation.charts.chart_description import read_chart
@@ -108,4 +109,4 @@ def _read_digest(record: Path) -> bytes:
 
 
 def _get_repository(federation: Federation) -> str:
-    return federation.chart_repo or chart_versions.REPOSITORY
+    return federation.chart_repo or versions.CHART_REPOSITORY

@@ -21,10 +21,18 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.programs import pod_specs
-from meshkit.mesh.consul import consul_names, mesh_images, pod_placement
+from meshkit.mesh.consul import mesh_images, pod_placement, versions
 from meshkit.mesh.consul.common_values import Values, create_common_values, refer_to_token
-from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, RESERVED_SERVICES, SERVER_API, SERVER_SETTINGS
+from meshkit.mesh.consul.consul_names import (
+    GATEWAY_CONTAINER_PORT,
+    HTTPS_PORT,
+    OFFICIAL_GRPC_PORT,
+    RESERVED_SERVICES,
+    SERVER_API,
+    SERVER_SETTINGS,
+)
 from meshkit.mesh.consul.mesh_images import get_global, get_version, has_version, replace_version
+from meshkit.mesh.consul.server_rules import LIGHT_GRPC_PORT, WAN_PORT
 from meshkit.mesh.consul.versions import parse
 from meshkit.mesh.federation.charts.official import chart_versions, pod_webhook
 from meshkit.mesh.federation.mesh_manifests import create_object
@@ -89,11 +97,6 @@ def count_pods(datacenter: Datacenter) -> dict[str, int]:
         "connectInject": _count_injectors(datacenter),
         "webhookCertManager": 1,
     }
-
-
-def get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
-    """Return the Consul version from the last upgrade, or the chart's default."""
-    return _get_consul_version(federation, datacenter)
 
 
 def get_probe_consul_image(federation: Federation, datacenter: Datacenter) -> str:
@@ -218,8 +221,7 @@ def _extra_config(datacenter: Datacenter) -> str:
     Return invalid settings unchanged, so that Helm rejects them. The short retry interval lets a secondary join soon
     after the primary's gateway is ready. Servers must reload the certificates that the keeper installs.
     """
-    server = datacenter.values.get("server")
-    theirs = server.get("extraConfig") if isinstance(server, Mapping) else None
+    theirs = get_value(datacenter.values, "server.extraConfig")
     try:
         over = json.loads(theirs) if isinstance(theirs, str) and theirs.strip() else {}
     except ValueError:
@@ -256,7 +258,7 @@ OF_CHART = ("imageK8S", "imageConsulDataplane")
 """Values for images that have the same version as the official chart."""
 
 
-def _get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
+def get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
     """Return the Consul version from the last upgrade, or the official chart's default."""
     chart = federation.with_chart_of(datacenter).chart_version
     return datacenter.consul_version or chart_versions.consul_version(chart)
@@ -264,14 +266,14 @@ def _get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
 
 def get_server_image(federation: Federation, datacenter: Datacenter) -> str:
     """Return the default image of Consul's servers, without its registry."""
-    return f"hashicorp/consul:{_get_consul_version(federation, datacenter)}"
+    return f"hashicorp/consul:{get_consul_version(federation, datacenter)}"
 
 
 def _create_image_values(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the official chart's values for images from a mirror, or for a Consul that is newer than the chart's."""
     version = federation.with_chart_of(datacenter).chart_version
     if not federation.image_registry:
-        is_newer = parse(_get_consul_version(federation, datacenter)) > parse(chart_versions.consul_version(version))
+        is_newer = parse(get_consul_version(federation, datacenter)) > parse(chart_versions.consul_version(version))
         return {"global": {"image": get_server_image(federation, datacenter)}} if is_newer else {}
     product = f"{federation.image_registry}/hashicorp"
     return {
@@ -280,7 +282,7 @@ def _create_image_values(federation: Federation, datacenter: Datacenter) -> Valu
             "imageK8S": f"{product}/consul-k8s-control-plane:{version}",
             "imageConsulDataplane": f"{product}/consul-dataplane:{version}",
         },
-        "telemetryCollector": {"image": f"{product}/consul-telemetry-collector:{chart_versions.COLLECTOR_VERSION}"},
+        "telemetryCollector": {"image": f"{product}/consul-telemetry-collector:{versions.CHART_COLLECTOR}"},
     }
 
 
@@ -314,7 +316,6 @@ def _unquote(value: str) -> str:
     return value
 
 
-SERF_WAN_PORT = 8302
 ACL_BOOTSTRAP = "/v1/acl/bootstrap"
 
 
@@ -324,16 +325,16 @@ def create_server_service(datacenter: Datacenter) -> Manifest:
     The mesh probe needs an address that doesn't change when pods restart. A datacenter with a single server also
     advertises this address for WAN gossip.
     """
-    ports = [("https", 8501, consul_names.HTTPS_PORT), ("grpc-tls", 8503, consul_names.OFFICIAL_GRPC_PORT)]
+    ports = [("https", HTTPS_PORT, HTTPS_PORT), ("grpc-tls", LIGHT_GRPC_PORT, OFFICIAL_GRPC_PORT)]
     spec = {
         "type": "ClusterIP",
         "selector": {"app": "consul", "component": "server"},
         "ports": [
             *({"name": name, "protocol": "TCP", "port": port, "targetPort": target} for name, port, target in ports),
-            {"name": "serfwan-udp", "protocol": "UDP", "port": SERF_WAN_PORT, "targetPort": SERF_WAN_PORT},
+            {"name": "serfwan-udp", "protocol": "UDP", "port": WAN_PORT, "targetPort": WAN_PORT},
         ],
     }
-    return create_object("Service", consul_names.SERVER_API, datacenter) | {"spec": spec}
+    return create_object("Service", SERVER_API, datacenter) | {"spec": spec}
 
 
 def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> Manifest:
@@ -349,6 +350,4 @@ def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> 
     address = service["spec"].get("clusterIP") if service and datacenter.servers == 1 else None
     if address:
         config["advertise_addr_wan"] = address
-    return create_object("ConfigMap", consul_names.SERVER_SETTINGS, datacenter) | {
-        "data": {"meshkit.json": json.dumps(config)}
-    }
+    return create_object("ConfigMap", SERVER_SETTINGS, datacenter) | {"data": {"meshkit.json": json.dumps(config)}}

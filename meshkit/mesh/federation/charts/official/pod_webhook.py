@@ -24,7 +24,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.consul.consul_names import INJECTOR
+from meshkit.mesh.consul.consul_names import INJECTOR, WEBHOOK_KINDS
 from meshkit.mesh.federation import markers, mesh_components
 from meshkit.mesh.federation.charts.official.application_pods import ANNOTATION, FALSE, TRUE
 from meshkit.mesh.federation.context import Context
@@ -85,7 +85,6 @@ def check_chart(rendered: Sequence[Manifest]) -> None:
 
 
 WEBHOOKS = Ref(KIND, INJECTOR)
-KINDS = (KIND, "ValidatingWebhookConfiguration")
 
 
 def plan(context: Context) -> tuple[Change, ...]:
@@ -125,7 +124,7 @@ def check_versions(context: Context, versions: Mapping[str, str]) -> Iterator[Me
 def require_admission(kube: Kube, datacenter: Datacenter, rendered: Sequence[Manifest]) -> None:
     """Raise MeshkitError if the cluster refuses a new webhook of the chart, as AKS Automatic does before 1.36."""
     for manifest in rendered:
-        if manifest["kind"] in KINDS and (refusal := _find_refusal(kube, manifest)):
+        if manifest["kind"] in WEBHOOK_KINDS and (refusal := _find_refusal(kube, manifest)):
             fix = "ask a cluster administrator for this permission" if denials.is_denial(refusal) else "allow webhooks"
             raise MeshkitError(
                 f"the cluster refuses the official chart's {manifest['kind']} {manifest['metadata']['name']}",

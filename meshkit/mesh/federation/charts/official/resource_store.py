@@ -35,7 +35,7 @@ from meshkit.mesh.consul.consul_names import INJECTOR, INJECTOR_PORT, INJECTOR_S
 from meshkit.mesh.federation.charts.official import entry_resources
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.entry_store import ConfigEntryStore, StoredEntry
-
+from meshkit.mesh.federation.mesh_manifests import get_ref
 
 TASK = "settings"
 WEBHOOK_S = 15.0
@@ -81,7 +81,7 @@ class ResourceStore(ConfigEntryStore):
         if before.resource is None:
             self._check_datacenter(before.entry)
             return super().delete(before)
-        ref = _ref(before.resource)
+        ref = get_ref(before.resource)
         version = before.resource["metadata"]["resourceVersion"]
         try:
             self._kube.delete(ref, version=version)
@@ -115,13 +115,13 @@ class ResourceStore(ConfigEntryStore):
             if _is_duplicate_error(error):
                 return False
             raise convert_error(error, self._primary) from error
-        self._pending[_ref(resource)] = {}
+        self._pending[get_ref(resource)] = {}
         return True
 
     def _change(self, before: StoredEntry, after: Manifest) -> bool:
         """Merge changes into a resource, and remove its annotation migrate-entry. Return False after a conflict."""
         resource = before.resource or {}
-        ref = _ref(resource)
+        ref = get_ref(resource)
         meta = resource["metadata"]
         if meta.get("deletionTimestamp"):
             self._wait({ref: get_condition(resource, "Synced")}, None)
@@ -162,16 +162,16 @@ class ResourceStore(ConfigEntryStore):
 
     def _take_over(self, resource: Manifest) -> None:
         if self._create(resource):
-            ref = _ref(resource)
+            ref = get_ref(resource)
             self._wait({ref: self._pending.pop(ref)}, self._primary.name)
 
     def _check_name(self, resource: Manifest, error: MeshkitError) -> None:
         """Raise MeshkitError if the existing resource with this name is for another destination."""
-        found = self._kube.get(_ref(resource))
+        found = self._kube.get(get_ref(resource))
         kind = {"kind": resource["kind"]}
         if found and entry_resources.get_entry_name(found | kind) != entry_resources.get_entry_name(resource):
             name = resource["metadata"]["name"]
-            command = kubectl(self._primary.context, _ref(resource).namespace)
+            command = kubectl(self._primary.context, get_ref(resource).namespace)
             raise MeshkitError(
                 f"{resource['kind']} {name} already exists for another destination",
                 hint="save the resource, delete it, then create it with another name. Show it with: "
@@ -194,8 +194,8 @@ class ResourceStore(ConfigEntryStore):
         if owner != self._primary.name and owner in [dc.name for dc in self._context.federation.datacenters]:
             raise MeshkitError(
                 f"a custom resource in datacenter {owner} manages {describe(entry['Kind'], entry['Name'])}",
-                hint=f"change that {entry_resources.KINDS[entry['Kind']]} resource, or create it in {self._primary.name} "
-                "instead",
+                hint=f"change that {entry_resources.KINDS[entry['Kind']]} resource, or create it in "
+                f"{self._primary.name} instead",
             )
 
     def _wait(self, pending: Mapping[Ref, Manifest | None], migrated_to: str | None) -> None:
@@ -247,11 +247,6 @@ class ResourceStore(ConfigEntryStore):
                 owner = (entry.get("Meta") or {}).get(entry_resources.DATACENTER)
                 return entry_resources.is_applied(wanted, entry) and migrated_to in (None, owner)
         return False
-
-
-def _ref(resource: Manifest) -> Ref:
-    meta = resource["metadata"]
-    return Ref(resource["kind"], meta["name"], meta["namespace"])
 
 
 def create_store(context: Context) -> ConfigEntryStore:

@@ -14,13 +14,21 @@ import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.events import Note, Progress
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.mesh.consul.consul_names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
+from meshkit.mesh.consul.consul_names import (
+    CONSUL_OBJECTS,
+    CONSUL_RELEASE,
+    CONTROLLER_LOCK,
+    INJECTOR,
+    SERVER_SELECTOR,
+    WEBHOOK_KINDS,
+)
 from meshkit.mesh.federation.charts.official import custom_resources, official_removal
 from meshkit.mesh.federation.charts.official.custom_resources import Crd
 from meshkit.mesh.federation.context import Context
@@ -137,7 +145,7 @@ def find_problems(found: StaleResources) -> Iterator[MeshkitError]:
     if found.data and not found.installed and not found.federated:
         command = kubectl(found.datacenter.context, found.datacenter.namespace)
         yield MeshkitError(
-            f"found data from an earlier Consul installation: {official_removal.format_names(found.data, SHOWN)}",
+            f"found data from an earlier Consul installation: {format_names(found.data, SHOWN)}",
             hint=f"delete the data if nobody needs it: {command} delete {' '.join(found.data)}",
             scope=found.datacenter.name,
         )
@@ -201,7 +209,7 @@ def _check_definitions(found: StaleResources) -> Iterator[MeshkitError]:
             )
         else:
             yield MeshkitError(
-                f"Consul CRDs already exist and don't belong to a Helm release: {official_removal.format_names(names, SHOWN)}",
+                f"Consul CRDs already exist and don't belong to a Helm release: {format_names(names, SHOWN)}",
                 hint="delete the CRDs if nobody needs their resources: "
                 f"{kubectl(found.datacenter.context)} delete crd {' '.join(names)}",
                 scope=found.datacenter.name,
@@ -222,7 +230,7 @@ def _check_webhooks(found: StaleResources) -> Iterator[MeshkitError]:
 
 
 def _read_webhooks(kube: Kube) -> Iterator[Webhook]:
-    for kind in official_removal.WEBHOOKS:
+    for kind in WEBHOOK_KINDS:
         found = kube.get(Ref(kind, INJECTOR))
         if found:
             service = _get_service(found)
@@ -243,4 +251,4 @@ def _get_service(webhooks: Manifest) -> Ref | None:
 
 def _list_existing(kube: Kube, names: tuple[str, ...]) -> str:
     left = [name for name in names if kube.get(Ref(custom_resources.CRD_KIND, name))]
-    return f"CRDs not deleted yet: {official_removal.format_names(left, SHOWN)}" if left else ""
+    return f"CRDs not deleted yet: {format_names(left, SHOWN)}" if left else ""

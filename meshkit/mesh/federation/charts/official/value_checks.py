@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation import server_certificates
@@ -62,8 +63,7 @@ def check_values(federation: Federation, datacenter: Datacenter) -> Iterator[Mes
 
 
 def _is_json_object(datacenter: Datacenter) -> bool:
-    server = datacenter.values.get("server")
-    text = server.get("extraConfig") if isinstance(server, Mapping) else None
+    text = get_value(datacenter.values, "server.extraConfig")
     try:
         return text is None or (isinstance(text, str) and isinstance(json.loads(text or "{}"), dict))
     except ValueError:
@@ -85,8 +85,8 @@ class UnknownKey:
 
 def find_unknown_keys(values: Mapping[str, Any], version: str) -> Iterator[UnknownKey]:
     """Yield each key that a version of the official chart does not have."""
-    if tree := _tree(chart_versions.find_known_version(version)):
-        yield from _unknown(values, tree, ())
+    if tree := _load_tree(chart_versions.find_known_version(version)):
+        yield from _find_unknown(values, tree, ())
 
 
 def find_flat_values(values: Mapping[str, Any], version: str) -> Iterator[tuple[str, ...]]:
@@ -95,34 +95,34 @@ def find_flat_values(values: Mapping[str, Any], version: str) -> Iterator[tuple[
     A version without a list of keys has the mappings of the newest earlier list.
     """
     known = chart_versions.VERSIONS[: chart_versions.VERSIONS.index(chart_versions.find_known_version(version)) + 1]
-    yield from _flat(values, next(filter(None, map(_tree, reversed(known)))), ())
+    yield from _find_flat(values, next(filter(None, map(_load_tree, reversed(known)))), ())
 
 
-def _unknown(values: Mapping[str, Any], tree: Mapping[str, Any], where: tuple[str, ...]) -> Iterator[UnknownKey]:
+def _find_unknown(values: Mapping[str, Any], tree: Mapping[str, Any], where: tuple[str, ...]) -> Iterator[UnknownKey]:
     for key, value in values.items():
         here = (*where, str(key))
         if key not in tree:
             near = difflib.get_close_matches(str(key), list(tree), n=1)
             yield UnknownKey(here, near[0] if near else "")
         elif isinstance(value, Mapping) and tree[key] is not None:
-            yield from _unknown(value, tree[key], here)
+            yield from _find_unknown(value, tree[key], here)
 
 
-def _flat(values: Mapping[str, Any], tree: Mapping[str, Any], where: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+def _find_flat(values: Mapping[str, Any], tree: Mapping[str, Any], where: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
     for key, value in values.items():
         below = tree.get(key)
         if isinstance(value, Mapping):
             inner = _RESOURCES if key == "resources" and key in tree else below or {}
-            yield from _flat(value, inner, (*where, str(key)))
+            yield from _find_flat(value, inner, (*where, str(key)))
         elif below and value is not None:
             yield (*where, str(key))
 
 
 @cache
-def _tree(version: str) -> dict[str, Any]:
+def _load_tree(version: str) -> dict[str, Any]:
     """Return a chart version's keys as nested mappings. None allows any keys inside a key, and {} allows none."""
     tree: dict[str, Any] = {}
-    for path in sorted(_paths(version)):  # parents come before their children
+    for path in sorted(_load_paths(version)):  # parents come before their children
         *above, last = path.removesuffix(".*").split(".")
         place = tree
         for name in above:
@@ -131,14 +131,14 @@ def _tree(version: str) -> dict[str, Any]:
     return tree
 
 
-def _paths(version: str) -> set[str]:
+def _load_paths(version: str) -> set[str]:
     """Return the paths of all keys in a chart version, from the minor version's full list and later changes."""
     minor = version.rpartition(".")[0]
     patches = [v for v in chart_versions.VERSIONS if v.rpartition(".")[0] == minor]
     first, *later = patches[: patches.index(version) + 1]
-    paths = set(_lines(first))
+    paths = set(_read_lines(first))
     for patch in later:
-        for line in _lines(patch):
+        for line in _read_lines(patch):
             if line.startswith("+"):
                 paths.add(line[1:])
             else:
@@ -146,7 +146,7 @@ def _paths(version: str) -> set[str]:
     return paths
 
 
-def _lines(version: str) -> list[str]:
+def _read_lines(version: str) -> list[str]:
     """Return the lines of a version's file, or an empty list for a version without changes."""
     file = _FOLDER / f"{version}.txt"
     return file.read_text().split() if file.exists() else []

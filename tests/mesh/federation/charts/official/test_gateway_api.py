@@ -14,7 +14,8 @@ from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import merge_values
 from meshkit.mesh.federation.charts.official import gateway_api
-from meshkit.mesh.federation.charts.official.gateway_api import GROUP, KINDS
+from meshkit.mesh.federation.charts.official.custom_resources import GATEWAY_GROUP
+from meshkit.mesh.federation.charts.official.gateway_api import KINDS
 from meshkit.mesh.federation.desired import default_settings, federation_lookup, settings_merge
 from meshkit.mesh.federation.preflight import chart_checks
 
@@ -35,9 +36,9 @@ def new_values(*, tcp: bool) -> dict[str, Any]:
 
 def create_crd(plural: str, served: tuple[str, ...] = ("v1alpha2",), **metadata: Any) -> dict[str, Any]:
     made = definition(plural.title(), plural, **metadata)
-    made["metadata"]["name"] = f"{plural}.{GROUP}"
+    made["metadata"]["name"] = f"{plural}.{GATEWAY_GROUP}"
     versions = [{"name": name, "served": name in served} for name in ("v1", "v1beta1", "v1alpha2")]
-    made["spec"] |= {"group": GROUP, "versions": versions}
+    made["spec"] |= {"group": GATEWAY_GROUP, "versions": versions}
     return made
 
 
@@ -45,7 +46,7 @@ def prepare(world: FakeFederation, version: str, crds: dict[str, tuple[str, ...]
     aks, eks = officially(world.federation).datacenters
     datacenters = (replace(aks, **fields), eks)
     world.federation = replace(officially(world.federation), chart_version=version, datacenters=datacenters)
-    world.clusters["aks"].groups.add(GROUP)
+    world.clusters["aks"].groups.add(GATEWAY_GROUP)
     for plural, served in crds.items():
         world.clusters["aks"].put(create_crd(plural, served))
 
@@ -128,7 +129,7 @@ def test_new_chart_version_doesnt_delete_own_crd(world: FakeFederation) -> None:
     world.clusters["aks"].put(create_crd("tcproutes", annotations=HELM))
     assert resolve(world) == old_values(tcp=True)
     (error,) = find_problems(world)
-    assert f"annotate crd tcproutes.{GROUP} helm.sh/resource-policy=keep" in error.hint
+    assert f"annotate crd tcproutes.{GATEWAY_GROUP} helm.sh/resource-policy=keep" in error.hint
 
 
 def test_openshift_needs_no_tcp_routes(world: FakeFederation) -> None:

@@ -66,8 +66,8 @@ def end_hooks_on_sleep(world: FakeFederation, context: Context, release: threadi
     world.clock.sleep = end_hooks  # type: ignore[method-assign]
 
 
-def wait_for_hooks(context: Context, name: str = "eks") -> None:
-    official_installation.wait_for_hooks(
+def wait_for_jobs(context: Context, name: str = "eks") -> None:
+    official_installation.wait_for_jobs(
         context, "proxies", next(dc for dc in context.federation.datacenters if dc.name == name)
     )
 
@@ -87,7 +87,7 @@ def test_step_ends_while_hooks_are_running(world: FakeFederation) -> None:
     assert found is not None
     assert found.status == "pending-install"
     end_hooks_on_sleep(world, context, release)
-    context.each(lambda dc: official_installation.wait_for_hooks(context, "proxies", dc))
+    context.each(lambda dc: official_installation.wait_for_jobs(context, "proxies", dc))
     assert datacenter_step.plan(world.context()) == ()
 
 
@@ -109,7 +109,7 @@ def test_error_contains_log_of_deleted_hook(world: FakeFederation) -> None:
     assert begun.wait(10)
     end_hooks_on_sleep(world, context, release)
     with pytest.raises(MeshkitError, match="BackoffLimitExceeded") as raised:
-        wait_for_hooks(context)
+        wait_for_jobs(context)
     assert "job | ACL login: 403" in raised.value.detail
     assert "--context eks" in raised.value.hint
 
@@ -121,7 +121,7 @@ def test_failed_job_ends_wait(world: FakeFederation) -> None:
     failed = {"type": "Failed", "status": "True"}
     add_job(world.clusters["eks"], "consul-server-acl-init", failed=7, conditions=[failed])
     with pytest.raises(MeshkitError, match="eks: Job consul-server-acl-init failed") as raised:
-        wait_for_hooks(context)
+        wait_for_jobs(context)
     assert "ACL login: 403" in raised.value.detail
     context.installs.stop()
     assert not context.installs.is_running("eks")
@@ -150,7 +150,7 @@ def test_pod_that_cannot_start_ends_wait(world: FakeFederation) -> None:
     meta = {"name": "consul-gateway-resources-y", "namespace": "consul", "labels": LABELS}
     world.clusters["eks"].put({"kind": "Pod", "metadata": meta, "status": {"containerStatuses": [waiting]}})
     with pytest.raises(MeshkitError, match="can't pull image of container job: ErrImageNeverPull"):
-        wait_for_hooks(context)
+        wait_for_jobs(context)
     context.installs.stop()
 
 
@@ -161,7 +161,7 @@ def test_timeout_error_names_unfinished_hooks(world: FakeFederation) -> None:
     add_job(world.clusters["eks"], "consul-server-acl-init")
     world.clusters["eks"].remove(Ref("Pod", "consul-server-acl-init-x", "consul"))
     with pytest.raises(DeadlineError, match="eks: timed out after 60 s: helm is waiting for consul-server-acl-init"):
-        wait_for_hooks(context)
+        wait_for_jobs(context)
     context.installs.stop()
 
 
@@ -210,7 +210,7 @@ def test_upgrade_keeps_lease_of_running_injector(world: FakeFederation) -> None:
     world.wan.helms["eks"].leave("consul", "consul", "failed")
     context = world.context()
     datacenter_step.act(context)
-    wait_for_hooks(context)
+    wait_for_jobs(context)
     assert cluster.find(LEASE) is not None
     assert world.wan.helms["eks"].installs == ["consul", "consul"]
 

@@ -21,6 +21,7 @@ from meshkit.base.model.federation import OFFICIAL_CHART, Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.base.yaml import yaml_loader
 from meshkit.deploy.rendered_objects import LIMITS
+from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.federation.charts.official.adopt import adoption_checks
 from meshkit.mesh.federation.charts.official.adopt.existing_consul import Installation, select_user_values
@@ -66,9 +67,9 @@ def create_federation(found: Sequence[Installation], name: str, primary: str, so
 
     Raise UsageError if the requested chart version is older than an installed one.
     """
-    newest = max((one.chart.version for one in found if one.chart), key=_parse_version)
+    newest = max((one.chart.version for one in found if one.chart), key=versions.parse)
     version = source.version or newest
-    if _parse_version(version) < _parse_version(newest):
+    if versions.parse(version) < versions.parse(newest):
         raise UsageError(
             f"chart version {version} is older than the installed version {newest}",
             hint=f"use --chart-version {newest} or later",
@@ -173,10 +174,6 @@ def list_consequences(found: Sequence[Installation], federation: Federation) -> 
     lines.append("all Helm releases are upgraded, which restarts Consul servers, mesh gateways and injectors")
     lines += map(describe_load_balancer, federation.datacenters)
     return tuple(lines)
-
-
-def _parse_version(version: str) -> tuple[int, ...]:
-    return tuple(int(part) if part.isdigit() else 0 for part in version.replace("-", ".").split("."))
 
 
 SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"

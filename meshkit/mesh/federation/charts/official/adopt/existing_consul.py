@@ -137,7 +137,7 @@ def _read_installation(kube: Kube, helm: Helm, servers: Manifest) -> Installatio
     prefix = str(meta["name"]).removesuffix("-server")
     given = helm.values(release, namespace) if chart else {}
     values = render_extra_config(kube, namespace, prefix, given)
-    version = mesh_images.get_server_version(servers["spec"]["template"]["spec"]["containers"])
+    version = mesh_images.get_server_version(servers)
     secrets = _read_secrets(kube, namespace, prefix, values)
     return Installation(
         context=kube.context,
@@ -399,12 +399,4 @@ def _remove_path(values: Values, path: Sequence[str]) -> tuple[Values, bool]:
 
 
 def _is_federation_secret(volume: Any) -> bool:
-    return FEDERATION_CONFIG in _list_keys(volume)
-
-
-def _list_keys(volume: Any) -> Iterator[str]:
-    if not isinstance(volume, Mapping):
-        return
-    for item in volume.get("items") or ():
-        if isinstance(item, Mapping):
-            yield str(item.get("key", ""))
+    return any(get_value(item, "key") == FEDERATION_CONFIG for item in get_value(volume, "items") or ())
