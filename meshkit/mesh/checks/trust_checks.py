@@ -1,4 +1,8 @@
-"""Check the CA and the certificates of Consul servers."""
+"""Check the CA, the certificates of Consul's servers, and the secrets on this machine.
+
+A certificate must be valid now, and something must renew it in time. That is the keeper while it has future
+certificates, and a command afterwards. Secrets that may have leaked are an error until a rotation has replaced them.
+"""
 
 from __future__ import annotations
 

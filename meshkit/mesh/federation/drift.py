@@ -1,4 +1,8 @@
-"""List what ``federate`` would change in a datacenter."""
+"""List what ``federate`` would change in a datacenter.
+
+The steps' own comparisons find the differences, so ``status`` and ``federate`` agree. Each datacenter is compared on
+its own, so that an unreachable cluster hides nothing in the others.
+"""
 
 from __future__ import annotations
 

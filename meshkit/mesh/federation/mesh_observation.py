@@ -1,6 +1,8 @@
-"""Read the state of all clusters at the same time.
+"""Read the state of all clusters at the same time, for the health checks.
 
-If a cluster or server is unreachable, its state contains the error.
+Each datacenter's state has two independent parts: what Kubernetes reports, and what Consul's servers report. If a
+cluster or its servers are unreachable, the state contains the error. The links between datacenters follow from the WAN
+members that each one reports. Waits call ``observe`` every few seconds, so costly reads are in ``slow_observations``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Find the lost nodes of a federation, and end a change that can't finish without them."""
+"""Find the lost nodes of a federation, and end a change that can't finish without them.
+
+Pods on a lost node never become ready, so a wait for them would run into its timeout with a misleading error. ``watch``
+ends such waits early, and names the node. Before servers restart, ``require_servers`` checks that none is already lost.
+"""
 
 from __future__ import annotations
 

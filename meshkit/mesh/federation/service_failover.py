@@ -1,4 +1,9 @@
-"""Configure which datacenters receive a service's requests while its nearest instances are unavailable."""
+"""Configure which datacenters receive a service's requests while its nearest instances are unavailable.
+
+Failover needs two config entries in the primary, which ``failover_entries`` creates. The service's name in
+proxy-defaults marks its resolver as meshkit's. So that name is written first and removed last, and meshkit never
+replaces a failover of the user. ``plan`` and ``act`` are the step of ``federate`` for the key failover in mesh.yaml.
+"""
 
 from __future__ import annotations
 

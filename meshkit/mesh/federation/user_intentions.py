@@ -1,4 +1,8 @@
-"""List, write and remove the user's intentions."""
+"""List, write and remove the user's intentions.
+
+Consul stores all intentions to a destination in one config entry, so each change keeps that entry's other sources.
+Changes take no lease, so that an administrator can deny requests while another command runs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Read the state of a cluster for the preflight checks."""
+"""Read the state of a cluster for the preflight checks.
+
+``observe`` reads everything at once, and the checks evaluate its result without further requests. Missing permissions
+are facts too, so that preflight lists them all instead of failing at the first read.
+"""
 
 from __future__ import annotations
 

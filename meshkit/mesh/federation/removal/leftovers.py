@@ -1,4 +1,8 @@
-"""Tell users what a failed or interrupted command left in the clusters, and how to remove it."""
+"""Tell users what a failed or interrupted command left in the clusters, and how to remove it.
+
+meshkit undoes nothing by itself, and load balancers and volumes cost money. So the error gets notes with each cluster's
+objects. A note suggests a removal only for datacenters whose installation was never complete.
+"""
 
 from __future__ import annotations
 

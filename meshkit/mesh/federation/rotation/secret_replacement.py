@@ -1,4 +1,9 @@
-"""Define the steps that rotations of the gossip key and the ACL tokens have in common."""
+"""Define the steps that rotations have in common.
+
+A rotation first checks that the federation is healthy. The gossip key and the ACL tokens are then replaced in the same
+four steps: create new values, make Consul accept both old and new ones, switch the Secrets, and revoke the old values.
+So every component has an accepted value at all times, also after an interruption.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Name and delete the objects of the network test, also those of a killed run before a change to the light chart."""
+"""Name and delete the objects of the network test, also those of a killed run.
+
+The light chart needs this part of the test too, because the killed run may have used the official chart.
+"""
 
 from __future__ import annotations
 

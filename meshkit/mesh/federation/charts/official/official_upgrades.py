@@ -1,4 +1,8 @@
-"""Upgrade Consul through the version of the official chart that installs it."""
+"""Upgrade Consul through the version of the official chart that installs it.
+
+Each chart version installs one version of Consul, and can also run later patches of that series. So the user names
+either version, and meshkit finds the other one. During an upgrade, each datacenter stores its own chart version.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Find everything that prevents installations from becoming one federation."""
+"""Find everything that prevents installations from becoming one federation.
+
+A running Consul can't change its datacenter's name, its CA or its release's name. So these must already fit, like the
+gossip key and the primary. All problems are reported together, before anything changes.
+"""
 
 from __future__ import annotations
 
