@@ -1,12 +1,12 @@
 """Connect to API servers through HTTP and SOCKS5 proxies, with the same rules as kubectl.
 
-PySocks opens the SOCKS5 connections of both requests and WebSockets. It sends a login only with a password, and only
-up to 127 bytes of each. python-socks has a higher limit, but refuses letters outside of ASCII, and websocket-client
-would import its two dozen modules in each command.
+The SOCKS5 handshake is here, because libraries refuse logins that kubectl accepts. PySocks 1.7 fails above 127 bytes
+and without a password, and python-socks 3.2 with letters outside of ASCII.
 """
 
 from __future__ import annotations
 
+import ipaddress
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,7 +14,6 @@ from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 from urllib.request import getproxies_environment
 
-import socks
 import urllib3
 from urllib3.connection import HTTPConnection
 
@@ -25,6 +24,13 @@ from meshkit.clusters.backends.server_connections import SocksError
 
 SOCKS = ("socks5", "socks5h")
 DEFAULT_PORTS = {"http": 80, "https": 443} | dict.fromkeys(SOCKS, 1080)
+
+# Methods of authentication and types of addresses in SOCKS5 (RFC 1928).
+NO_LOGIN = 0
+PASSWORD = 2
+IPV4 = 1
+NAME = 3
+IPV6 = 4
 
 
 def choose(server: str, proxy_url: str) -> str:
@@ -100,29 +106,48 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
 
 def connect_socks(proxy: SplitResult, host: str, port: int, timeout_s: float) -> socket.socket:
     """Return a connection through a SOCKS5 proxy, which resolves the host name. Raise OSError if that fails."""
-    user, password = get_login(proxy) or (None, None)
+    connection = socket.create_connection((proxy.hostname, get_port(proxy)), timeout_s)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
-        connection: socket.socket = socks.create_connection(
-            (host, port),
-            timeout_s,
-            proxy_type=socks.SOCKS5,
-            proxy_addr=proxy.hostname,
-            proxy_port=get_port(proxy),
-            proxy_username=user,
-            proxy_password=password,
-            socket_options=HTTPConnection.default_socket_options,
-        )
-    except socks.ProxyError as error:
-        raise _convert_socks_error(error.socket_err or error, host, has_login=bool(password)) from None
+        _log_in(connection, get_login(proxy))
+        connection.sendall(b"\5\1\0" + _encode_host(host) + port.to_bytes(2))
+        _, failure, _, kind = _receive(connection, 4)
+        if failure:
+            raise SocksError(f"the proxy can't connect to {host} (SOCKS5 reply {failure})")  # noqa: TRY301
+        _receive(connection, ({IPV4: 4, IPV6: 16}.get(kind) or _receive(connection, 1)[0]) + 2)
+    except BaseException:
+        connection.close()
+        raise
     return connection
 
 
-def _convert_socks_error(cause: OSError, host: str, *, has_login: bool) -> OSError:
-    """Return the error of the socket, or one that says why the proxy has refused."""
-    if isinstance(cause, socks.SOCKS5AuthError):
-        return SocksError("the proxy rejected the user or the password" if has_login else "the proxy requires a login")
-    if isinstance(cause, socks.SOCKS5Error):
-        return SocksError(f"the proxy can't connect to {host} (SOCKS5 reply {cause})")
-    if isinstance(cause, socks.ProxyError):
-        return SocksError("the proxy closed the connection, or doesn't speak SOCKS5")
-    return cause
+def _log_in(connection: socket.socket, login: tuple[str, str] | None) -> None:
+    connection.sendall(b"\5" + _with_length(bytes((NO_LOGIN, PASSWORD) if login else (NO_LOGIN,))))
+    method = _receive(connection, 2)[1]
+    if login and method == PASSWORD:  # RFC 1929
+        connection.sendall(b"\1" + b"".join(_with_length(part.encode()) for part in login))
+        if _receive(connection, 2)[1]:
+            raise SocksError("the proxy rejected the user or the password")
+    elif method != NO_LOGIN:
+        raise SocksError("the proxy requires a login")
+
+
+def _encode_host(host: str) -> bytes:
+    try:
+        packed = ipaddress.ip_address(host).packed
+    except ValueError:
+        return bytes((NAME,)) + _with_length(host.encode("idna"))
+    return bytes((IPV6 if ":" in host else IPV4,)) + packed
+
+
+def _with_length(field: bytes) -> bytes:
+    return bytes((len(field),)) + field
+
+
+def _receive(connection: socket.socket, size: int) -> bytes:
+    received = b""
+    while len(received) < size:
+        if not (part := connection.recv(size - len(received))):
+            raise SocksError("the proxy closed the connection")
+        received += part
+    return received
