@@ -10,9 +10,14 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.kubeconfig import write_kubeconfig
+from meshkit import Fleet
+from meshkit.api import node_probes, plain_probes
+from meshkit.api.plain_clusters import ClusterChoice
+from meshkit.base.errors import UsageError
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.mesh.federation import runner
+from meshkit.probes.control.agent_names import PROBE_SELECTOR
 from meshkit.probes.plain import plain_routes
 
 Meshkit = Callable[..., Any]
@@ -96,3 +101,32 @@ def test_agent_of_a_federation_is_not_changed(meshkit: Meshkit, world: FakeFeder
         metadata = {"name": "mesh-probe", "namespace": "consul"}
         kube.put({"kind": "ConfigMap", "metadata": metadata, "data": {"sidecar.json": "{}"}})
     assert "belongs to a federation" in meshkit(*f"probe {command} {BOTH} --no-mesh -n consul --yes".split()).err
+
+
+def test_fleet_selects_clusters_as_no_mesh_does(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
+    runner.run(world.context())
+    chosen = []
+
+    def refuse(_caller: object, choice: ClusterChoice, *_: object) -> None:
+        chosen.append(list(choice.contexts))
+        raise UsageError("refused")
+
+    monkeypatch.setattr(plain_probes, "start_agents", refuse)
+    monkeypatch.setattr(node_probes, "probe_plain", refuse)
+    with pytest.raises(UsageError, match="refused"):
+        Fleet().probe("aks", "eks")
+    with pytest.raises(UsageError, match="refused"):
+        Fleet().probe_nodes("aks/zone-1", "eks")
+    assert chosen == [["aks", "eks"], ["aks", "eks"]]
+
+
+@pytest.mark.parametrize("command", ["probe run aks eks --count 1", "probe schedule --yes", "probe results"])
+def test_old_agents_need_federate(meshkit: Meshkit, world: FakeFederation, command: str) -> None:
+    runner.run(world.context())
+    for kube in world.clusters.values():
+        for pod in kube.list("Pod", "consul", selector=PROBE_SELECTOR):
+            pod["metadata"]["labels"]["chart"] = "mesh-probe-0.3.0"
+            kube.put(pod | {"kind": "Pod"})
+    result = meshkit(*command.split())
+    assert result.code == 3
+    assert "needs an update with meshkit federate" in result.out + result.err

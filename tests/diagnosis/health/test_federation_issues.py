@@ -87,7 +87,7 @@ def test_examine_reports_unreachable_cluster_once(shop: Shop) -> None:
     assert len(found.traced) == 2
 
 
-@pytest.mark.parametrize("part", ["reader.read_federation", "_trace", "registered.find_issues"])
+@pytest.mark.parametrize("part", ["health_reader.read_and_test", "_trace", "registered_services.find_issues"])
 def test_examine_is_incomplete_if_a_part_fails(shop: Shop, monkeypatch: pytest.MonkeyPatch, part: str) -> None:
     def refuse(*_: Any, **__: Any) -> None:
         raise ForbiddenError("permission denied")

@@ -39,10 +39,3 @@ def test_old_agent_without_mesh_needs_new_schedule(mesh):
     with pytest.raises(MeshkitError, match="older than") as raised:
         agent_reader.find_agent_pod(mesh.context(), PlainCluster("aks", "aks", "consul"))
     assert raised.value.hint.endswith(": meshkit probe schedule")
-
-
-def test_old_agent_is_refused_before_a_schedule(mesh):
-    set_version(mesh, "0.3.0")
-    context = mesh.context()
-    with pytest.raises(MeshkitError, match=TOO_OLD):
-        agent_reader.refuse_old_agent(context, context.get_cluster("aks"))

@@ -22,7 +22,7 @@ def _schedule(monkeypatch):
 def test_only_outages_of_traced_address_count(monkeypatch, address, count):
     records = Simulation([target("web")], Fault(20)).run(60).records
     page = {"records": records.as_json(), "recorded_since": START, "unreadable": {}}
-    page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}}
+    page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}, "unread_proxies": {}}
     monkeypatch.setattr(agent_reader, "read_page", lambda *_: page)
 
     found = recent_outages.add_for_address(None, HEALTHY, "aks", address)
