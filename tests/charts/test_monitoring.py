@@ -55,7 +55,7 @@ def test_prometheus_accepts_rules(rules: Path) -> None:
     done = promtool(rules.parent, "check", "rules", "--lint-fatal", rules.name)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "17 rules found" in done.stdout
+    assert "16 rules found" in done.stdout
 
 
 def test_rules_fire_as_expected(rules: Path) -> None:
@@ -70,7 +70,7 @@ def test_rules_fire_as_expected(rules: Path) -> None:
 def test_rule_for_prober_faults_has_all_reasons(rules: Path) -> None:
     named = re.findall(r'(?<!untested{)reason[!=]~"([^"]+)"', rules.read_text())
 
-    assert len(named) == 15
+    assert len(named) == 14
     assert {frozenset(reasons.split("|")) for reasons in named} == {PROBER_FAULTS, INCONCLUSIVE}
 
 
@@ -195,6 +195,6 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    files = ("daemon.py", "expectations.py", "metrics.py", "node_metrics.py")
+    files = ("agent_daemon.py", "live_expectations.py", "agent_metrics.py", "node_collector.py")
     daemon = "".join(Path(peer_results.__file__).with_name(name).read_text() for name in files)
     return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))
