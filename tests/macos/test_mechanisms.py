@@ -15,7 +15,7 @@ MECHANISMS = ("tcp", "echo", "udp", "dns", "icmp", "tls")
 
 @pytest.mark.long
 def test_probe_tests_pass_without_linux(tmp_path: Path) -> None:
-    files = [PROBES / "transport/test_loop.py", PROBES / "transport/test_names.py"]
+    files = [PROBES / "transport/test_probe_loop.py", PROBES / "transport/test_host_names.py"]
     files += [PROBES / "mechanisms" / f"test_{name}.py" for name in MECHANISMS]
 
     done = simulation.run_python("-m", "pytest", "-q", "-pno:cacheprovider", f"--basetemp={tmp_path}", *map(str, files))
