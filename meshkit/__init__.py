@@ -46,7 +46,7 @@ _MODULES = {
     "deploy.release_outcomes": "HistoryEntry ReleaseStatus Rollout",
     "base.errors": "MeshkitError UnreachableError UsageError",
     "base.events": "Event",
-    "services.expose.traffic_meter": "TrafficReport",
+    "services.expose.traffic_flows": "TrafficReport",
     "services.expose.requests.request_listing": "RequestReport",
     "base.model.federation_state": "Candidate FederationState",
     "probes.bandwidth.bandwidth_report": "BandwidthReport",
@@ -76,7 +76,7 @@ if TYPE_CHECKING:
     from meshkit.probes.outages.outage_records import Outage
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.requests.request_listing import RequestReport
-    from meshkit.services.expose.traffic_meter import TrafficReport
+    from meshkit.services.expose.traffic_flows import TrafficReport
 else:
 
     def __getattr__(name: str) -> object:

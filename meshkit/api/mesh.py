@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.requests.request_listing import RequestReport
-    from meshkit.services.expose.traffic_meter import TrafficReport
+    from meshkit.services.expose.traffic_flows import TrafficReport
     from meshkit.services.expose.traffic_rules import Steering
 
 

@@ -31,7 +31,8 @@ from meshkit.services.expose.prices import Prices
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import RecordedRequest
 from meshkit.services.expose.requests.request_listing import RequestReport, create_report
-from meshkit.services.expose.traffic_meter import Meter, TrafficReport, complete_flows, read_sample
+from meshkit.services.expose.traffic_flows import TrafficReport, complete_flows
+from meshkit.services.expose.traffic_meter import Meter, read_sample
 from meshkit.services.observer import team_visibility
 
 MIN_WINDOW_S = 1.0

@@ -24,7 +24,7 @@ from meshkit.services.expose.requests.recorded_requests import RecordedRequest
 from meshkit.services.expose.requests.request_listing import RequestReport
 
 if TYPE_CHECKING:
-    from meshkit.services.expose.traffic_meter import TrafficReport
+    from meshkit.services.expose.traffic_flows import TrafficReport
 
 app = App()
 PRICE = "US dollars for each GiB that a cluster sends, or with FROM:TO, sends to one other cluster. Repeatable."

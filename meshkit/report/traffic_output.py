@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.report.formatting import NOTHING, Table, format_duration, format_share
 from meshkit.services.expose.pod.proxy_names import DRAINED, READY
-from meshkit.services.expose.traffic_meter import Flow, TrafficReport
+from meshkit.services.expose.traffic_flows import Flow, TrafficReport
 
 COLUMNS = ("service", "from", "to", "state", "rate", "errors", "abandoned", "p50", "p99", "sent", "received")
 

@@ -35,7 +35,8 @@ from meshkit.services.exports import export_reader
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import READY
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.expose.traffic_meter import Flow, Meter, merge_flows, read_sample
+from meshkit.services.expose.traffic_flows import Flow, merge_flows
+from meshkit.services.expose.traffic_meter import Meter, read_sample
 from meshkit.services.observer import team_visibility
 
 UNKNOWN = "unknown"

@@ -38,7 +38,7 @@ from meshkit.report.formatting import format_time
 from meshkit.report.probes import outage_formats
 from meshkit.report.traffic_output import Key, Rank, flow_as_json, rank_flows
 from meshkit.services.expose.pod.proxy_names import DENIED, DRAINED, READY, UNREACHABLE
-from meshkit.services.expose.traffic_meter import Flow, add_flows, complete_flows
+from meshkit.services.expose.traffic_flows import Flow, add_flows, complete_flows
 from meshkit.ui.cluster_readers import UNKNOWN
 from meshkit.ui.world import DAY_S, Cluster, Part, World
 

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.report.traffic_output import as_json, as_table
-from meshkit.services.expose.traffic_meter import TrafficReport
+from meshkit.services.expose.traffic_flows import TrafficReport
 from ui.traffic_worlds import create_flow
 
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from random import Random
 
-from meshkit.services.expose.traffic_meter import Counts, Flow
+from meshkit.services.expose.traffic_flows import Counts, Flow
 from meshkit.ui.cluster_readers import ClusterTraffic
 from meshkit.ui.world import Part
 from ui.worlds import SERVICES, get_rtt_s

@@ -2,6 +2,8 @@
 
 A ``Tap`` runs the capture program in one pod, and sends it heartbeats, without which the program ends by itself. All
 taps pass their packets to one session. A pod's error ends only its own tap, and keeps the packets that have arrived.
+
+``run`` and ``read`` are the entry points for a live capture and for a file. Both also write the pcap file.
 """
 
 from __future__ import annotations

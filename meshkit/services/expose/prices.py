@@ -16,7 +16,7 @@ from meshkit.base.config.schema_base import SchemaModel, convert_null
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
-from meshkit.services.expose.traffic_meter import Flow
+from meshkit.services.expose.traffic_flows import Flow
 
 GIB = 1 << 30
 MONTH_S = 730 * 3600

@@ -26,7 +26,8 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import NO_APPLICATION, SELECTOR
 from meshkit.services.expose.pod.status_page import ProxyStatus
-from meshkit.services.expose.traffic_meter import Counts, Flow, Meter, read_sample
+from meshkit.services.expose.traffic_flows import Counts, Flow
+from meshkit.services.expose.traffic_meter import Meter, read_sample
 from meshkit.services.rollouts import gates, rollout_warnings
 from meshkit.services.rollouts.gates import Verdict
 

@@ -16,7 +16,7 @@ from typing import Literal, NamedTuple
 
 from meshkit.base.model.exposure import ExposedPort
 from meshkit.deploy.app_yaml import Gate
-from meshkit.services.expose.traffic_meter import Counts
+from meshkit.services.expose.traffic_flows import Counts
 
 BOUND_DEVIATIONS = 1.6448536269514722
 """The true value is below a lower bound in 5% of all samples."""

@@ -16,7 +16,7 @@ from meshkit.report.traffic_output import Group, is_failing, sort_flows
 from meshkit.services.expose.pod.proxy_names import DRAINED, EXPORT_SEPARATOR, READY
 from meshkit.services.expose.requests.recorded_requests import SLOW, RecordedRequest
 from meshkit.services.expose.requests.request_listing import RequestReport
-from meshkit.services.expose.traffic_meter import Flow
+from meshkit.services.expose.traffic_flows import Flow
 from meshkit.ui.live_overview import Overview
 from meshkit.ui.views.view_parts import fix, heading, view
 

@@ -5,7 +5,7 @@ import pytest
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.services.expose import prices
-from meshkit.services.expose.traffic_meter import Flow
+from meshkit.services.expose.traffic_flows import Flow
 
 PLATFORMS = {"aks": "aks", "eks": "eks", "kops": "aws", "home": "k3s"}
 MESH = Federation("mesh", tuple(Datacenter(name, name, platform=key) for name, key in PLATFORMS.items()))

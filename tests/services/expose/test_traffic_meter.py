@@ -4,7 +4,8 @@ from collections import Counter
 
 import pytest
 
-from meshkit.services.expose.traffic_meter import Counts, Flow, Meter, Reading, Sample
+from meshkit.services.expose.traffic_flows import Counts, Flow
+from meshkit.services.expose.traffic_meter import Meter, Reading, Sample
 
 
 def measure(samples, steps=None):

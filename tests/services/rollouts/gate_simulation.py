@@ -9,7 +9,7 @@ from statistics import NormalDist
 from typing import NamedTuple
 
 from meshkit.deploy.app_yaml import Strategy
-from meshkit.services.expose.traffic_meter import Counts
+from meshkit.services.expose.traffic_flows import Counts
 from meshkit.services.rollouts import gates
 from meshkit.services.rollouts.gate_watch import POLL_S
 

@@ -10,7 +10,7 @@ from meshkit.base.model.exposure import ExposedPort
 from meshkit.deploy.app_yaml import Gate
 from meshkit.services.expose.pod import peer_routing
 from meshkit.services.expose.pod.proxy_names import NO_PODS, READY, WHOLE
-from meshkit.services.expose.traffic_meter import Counts
+from meshkit.services.expose.traffic_flows import Counts
 from meshkit.services.rollouts import gates
 
 END_S = 140

@@ -322,7 +322,8 @@ class LogReader:
         if counter:
             self._endings = replace(self._endings, **{counter: _increase(getattr(self._endings, counter), name)})
         connect_s = parse_seconds(connect_ms) or 0.0
-        self._receiver.add_connection(Ending(name, counter, flags.strip("-"), is_ended_by_caller, connect_s, fields))
+        ending = Ending(name, counter, flags.strip("-"), is_ended_by_caller, connect_s, fields=fields)
+        self._receiver.add_connection(ending)
 
 
 def _classify_import(client: str, mesh: str, *, has_failed: bool) -> CounterName:
