@@ -20,6 +20,8 @@ PUBLIC_FLAG = "has_public_state"
 STATE_SECRET = "meshkit-state"  # noqa: S105 - the name of a Secret
 CA_KEY_SECRET = "meshkit-ca-key"  # noqa: S105 - the name of a Secret
 LEASE = "meshkit"
+CA_COPIES = (Ref("Secret", "digits-mesh", "digits"),)
+"""Secrets outside Consul's namespace that can contain the CA certificate as ``ca.crt``. Rotations update them."""
 
 
 def create_marker(federation: Federation, datacenter: Datacenter, federation_id: str, ca_fingerprint: str) -> Manifest:

@@ -144,7 +144,12 @@ def test_only_users_secrets_need_plan(
 
 def test_all_secrets_of_meshkit_are_reserved() -> None:
     shared = (consul_names.CA, consul_names.SERVER_CERT, consul_names.GOSSIP, *consul_names.TOKENS.values())
-    others = (PROXY, mesh_manifests.STATE_SECRET, mesh_manifests.CA_KEY_SECRET)
+    others = (
+        PROXY,
+        mesh_manifests.STATE_SECRET,
+        mesh_manifests.CA_KEY_SECRET,
+        *(each.name for each in mesh_manifests.CA_COPIES),
+    )
     assert [each for each in (*shared, *others) if not RESERVED_SECRETS.fullmatch(each)] == []
 
 

@@ -9,6 +9,7 @@ until the user has restarted the pods of applications.
 
 from __future__ import annotations
 
+import base64
 from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
@@ -18,6 +19,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.procedures import Step
+from meshkit.clusters.protected_objects import is_own_secret
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import consul_names
 from meshkit.mesh.federation import mesh_manifests, secret_reload, shared_state, state_directory
@@ -156,6 +158,9 @@ def _distribute(context: Context, trusted: str) -> None:
     def write(dc: Datacenter) -> None:
         kube = context.kube[dc.name]
         kube.apply(mesh_manifests.create_ca_secret(dc, trusted))
+        for copy in mesh_manifests.CA_COPIES:
+            if (found := kube.get(copy)) and is_own_secret(found["metadata"]):
+                kube.patch(copy, {"data": {"ca.crt": base64.b64encode(trusted.encode()).decode()}})
         secret_reload.reload_ca(context, TASK, dc)
         secret_reload.wait_for_files(context, TASK, dc, [consul_names.CA], [*secret_reload.PROGRAMS, *gateways])
         try:

@@ -28,6 +28,8 @@ from meshkit.services.expose.pod.proxy_names import (
 from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View, has_affinity
 
 ATTEMPT_HEADER = f"{PREFIX}-attempt-count"
+FAIL_HEADER = f"{PREFIX}-immediate-health-check-fail"
+"""A response header that steers Envoy's health checks, so applications must not set it."""
 
 OVERFLOW_BODY_BYTES = 1 << 20
 """The largest request body that a proxy keeps for another attempt."""
@@ -73,7 +75,12 @@ def create_destination_routes(view: View) -> Json:
     """Return the routes to applications, each for its callers only. Tunnels to TCP ports serve tests."""
     routes = _create_status_routes(view)
     routes += [route for each in view.exports for route in _create_export_routes(view, each)]
-    return _create_table("destination", routes, request_headers_to_remove=[SERVICE_HEADER, HASH_HEADER])
+    return _create_table(
+        "destination",
+        routes,
+        request_headers_to_remove=[SERVICE_HEADER, HASH_HEADER],
+        response_headers_to_remove=[FAIL_HEADER],
+    )
 
 
 def _create_peer_route(view: View, identity: str) -> Json:
