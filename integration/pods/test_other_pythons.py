@@ -17,7 +17,7 @@ import pytest
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.programs import zip_archives
 from meshkit.diagnosis.capture import capture_container
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer
 from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -30,7 +30,6 @@ PROGRAMS = (
     AGENT,
     proxy_objects.PROGRAM,
     capture_container.PROGRAM,
-    proxy_connections.PROGRAM,
     exposed_tracer.PROGRAM,
     source_access.PROGRAM,
     transfers.PROGRAM,

@@ -15,7 +15,6 @@ from protocols.servers import USER, try_client
 from protocols.test_exchanges import interrupt
 
 from fakes.servers import CertificateFiles
-from meshkit.diagnosis.trace.exposed.collect.proxy_connections import PROGRAM
 from meshkit.diagnosis.trace.mesh.collect.tagged_request import ask_server
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting
@@ -29,6 +28,7 @@ from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.sample import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.services.expose.pod import timed_calls
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import REFUSAL
 from meshkit.services.expose.pod.self_tests import HostChecker
@@ -54,11 +54,9 @@ def run_locally(tmp_path, *arguments):
 
 
 def connect_as_trace(port):
-    """Run the program that traces of exposures and ``check --deep`` start in a proxy's pod."""
-    address = f"{HOST}:{port}"
-    command = [sys.executable, *PROGRAM.create_loader_command("connected", REFUSAL)[1:]]
-    data = PROGRAM.archive + json.dumps([address]).encode() + b"\n"
-    return json.loads(subprocess.run(command, input=data, capture_output=True, check=True).stdout)[address]
+    """Connect as a proxy's agent does for traces of exposures and ``check --deep``."""
+    result = timed_calls.connect(f"{HOST}:{port}", timed_calls.LISTEN_S)
+    return REFUSAL + result["refusal"] if "refusal" in result else result["error"] or "connected"
 
 
 def ask_as_mesh_trace(port, protocol):

@@ -35,7 +35,6 @@ NOT_IN_LAB = {
     "export_conflict": "it needs ServiceExports, and tests/cli/test_hidden_faults.py runs their controller",
     "proxies_handshakes_failing": "it needs several gateways",
     "gateway_lacks_route": "a race within Consul causes it",
-    "proxies_lose_data": "integration/expose/test_released_proxies.py runs the released proxies",
 }
 
 

@@ -1,4 +1,4 @@
-"""Test trace and check with proxies that are old or at a limit."""
+"""Test trace and check with proxies that are at a limit."""
 
 import json
 
@@ -7,20 +7,9 @@ import pytest
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
 from meshkit.diagnosis.trace.exposed.collect import exposure_survey
 from meshkit.mesh.consul import envoy_admin
-from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, REFUSED
+from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY
 
 # ruff: noqa: F811 - the fixture
-
-
-@pytest.mark.parametrize("has_old_pods", [None, True])
-def test_old_proxies_fail_check_but_hide_no_other_cause(shop, has_old_pods):
-    shop.status = {"has_old_pods": has_old_pods}
-    assert shop.check(1) == ["fail", "pass"]
-    assert "silently drop the end of TCP responses" in " ".join(shop.run("check", 1).out.split())
-    assert shop.trace() == ("degraded", "proxies_lose_data")
-    shop.answer("destination failed")
-    shop.failures["10.0.0.9:8080"] = REFUSED
-    assert shop.trace(code=1) == ("broken", "application_refuses")
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 from meshkit.base.pod import log
 from meshkit.clusters.programs import zip_archives
 from meshkit.diagnosis.capture import capture_container
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer
 from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -20,7 +20,6 @@ PROGRAMS = [
     AGENT,
     source_access.PROGRAM,
     capture_container.PROGRAM,
-    proxy_connections.PROGRAM,
     exposed_tracer.PROGRAM,
     proxy_objects.PROGRAM,
     transfers.PROGRAM,

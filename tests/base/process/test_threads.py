@@ -26,7 +26,6 @@ READ_RESULTS = {
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
     "probes/transport/search_workers.py": "the probe reads the future, unless it has already failed with a timeout",
-    "diagnosis/trace/exposed/pod/connect_program.py": "it reads all results, and the first exception ends the program",
     "diagnosis/trace/exposed/pod/request_program.py": "it reads all results, and the first exception ends the program",
     "probes/pod/agent_pages.py": "it reads all results, and the first exception fails the page",
     "services/expose/pod/direct_tests.py": "it reads all results, and the first exception fails the page",

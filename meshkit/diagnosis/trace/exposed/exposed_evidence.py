@@ -238,7 +238,7 @@ class ExposedEvidence:
 
     @property
     def greeting(self) -> str:
-        """The protocol of an application that has greeted the test connection. Released proxies don't report it."""
+        """The protocol of an application that has greeted the test connection."""
         return str((self.answer or {}).get("greeting", ""))
 
     @property

@@ -93,16 +93,17 @@ def test_agent_sends_same_request_as_exec_and_returns_no_body(cluster):
     assert "secret" not in str(sent.result())
 
 
-@pytest.mark.parametrize(("old_pods", "headers"), [(["one"], ()), ([], (("X", "1"),))])
-def test_old_proxies_and_headers_use_exec(cluster, monkeypatch, old_pods, headers):
-    cluster.old_pods = old_pods
-    monkeypatch.setattr(proxy_connections, "run_program", lambda *_, **__: "exec")
-    assert (
-        exposed_tracer.send_request(
-            cluster, cluster.side, WORKING.path, exposed_tracer.Request("/", headers), [cluster.good]
-        )
-        == "exec"
-    )
+def test_headers_use_exec(cluster, monkeypatch):
+    monkeypatch.setattr(exposed_tracer, "_run_program", lambda *_: "exec")
+    request = exposed_tracer.Request("/", (("X", "1"),))
+    assert exposed_tracer.send_request(cluster, cluster.side, WORKING.path, request, [cluster.good]) == "exec"
+
+
+def test_proxy_without_page_is_error_with_hint(cluster):
+    cluster.old_pods = ["one"]
+    with pytest.raises(MeshkitError, match="pod one is too old") as raised:
+        proxy_connections.connect(cluster, cluster.side, [cluster.bad])
+    assert "meshkit federate" in raised.value.hint
 
 
 @pytest.mark.parametrize(

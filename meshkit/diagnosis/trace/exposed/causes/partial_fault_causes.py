@@ -316,7 +316,7 @@ def _find_delays(evidence: ExposedEvidence) -> Problems:
 
 
 def _count(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> str:
-    """Return the record's numbers, like the rest of the text. Released proxies report only their outcomes."""
+    """Return the record's numbers, like the rest of the text. Without a record, return the proxies' outcomes."""
     number = round(add_weights(bad)) if bad else evidence.outcomes["failed"]
     total = round(add_weights(evidence.recent_requests)) if bad else evidence.outcomes["requests"]
     path = evidence.path

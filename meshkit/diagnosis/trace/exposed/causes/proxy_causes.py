@@ -22,24 +22,6 @@ LIMITS = Causes[ExposedEvidence]("source sidecar")
 
 
 @LIMITS.add(
-    "proxies_lose_data",
-    "an exposure's proxies are from a release that loses data",
-    symptom="TCP responses can end early without an error, and a few paused readers can stop all ports",
-    evidence="a ready proxy runs the program of meshkit 0.1.0, or reports that another pod of its namespace does",
-    fix="update the mesh gateways and the proxies of all exposures: meshkit federate",
-)
-def _detect_old(evidence: ExposedEvidence) -> Problems:
-    for side, hop in evidence.sides:
-        if any(page.get("has_old_pods", True) for page in side.serving.values()):  # old pods lack the key
-            text = (
-                f"{side.place} has proxies of an older meshkit, which can silently drop the end of TCP responses, "
-                "and stall or crash if readers pause"
-            )
-            # This fails a check, but never explains why a trace's request has failed.
-            yield Problem(text, hop=hop, severity="warning" if evidence.answer else "error")
-
-
-@LIMITS.add(
     "proxies_connection_limit",
     "a calling proxy has reached its limit of connections to a port",
     symptom="new TCP connections to this port close at once, and new requests get HTTP status 503",

@@ -10,10 +10,11 @@ headers goes through the stdin of a program in the proxy's pod.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from time import monotonic
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import is_ready
@@ -59,7 +60,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import direct_tests
 from meshkit.services.expose.pod.direct_tests import LISTEN_S, format_request
-from meshkit.services.expose.pod.proxy_names import READY, UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, GREETING_FILES, READY, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
@@ -289,8 +290,16 @@ def _store_mesh_trace(evidence: ExposedEvidence, traced: tuple[Evidence, Diagnos
 PROGRAM = Program(
     name="request",
     module="meshkit.diagnosis.trace.exposed.pod.request_program",
-    files=("meshkit/diagnosis/trace/exposed/pod/request_program.py", *proxy_connections.CALL_FILES),
+    files=(
+        "meshkit/diagnosis/trace/exposed/pod/request_program.py",
+        "meshkit/base/pod/timed_http.py",
+        "meshkit/services/expose/pod/timed_calls.py",
+        "meshkit/services/expose/pod/proxy_names.py",
+        *GREETING_FILES,
+    ),
 )
+PROGRAM_S = 20.0
+"""The time that the program gets for a lookup, a connection and a response."""
 
 
 @dataclass(frozen=True)
@@ -349,16 +358,24 @@ def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> 
 def send_request(
     context: Context, side: Proxies, path: ExposedPath, request: Request, addresses: Collection[str]
 ) -> dict[str, Json]:
-    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address.
+    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address."""
+    if request.headers and path.port.protocol != "tcp":
+        return _run_program(context, side, request.format(path), addresses)
+    return _ask_agent(context, side, path, request, addresses)
 
-    Only the user's headers and proxies up to 0.3.0 need exec.
-    """
-    if not request.headers or path.port.protocol == "tcp":
-        with suppress(proxy_connections.OldProxyError):
-            return _ask_agent(context, side, path, request, addresses)
-    if path.port.protocol == "tcp":
-        return proxy_connections.run_program(context, side, proxy_connections.PROGRAM, addresses)
-    return proxy_connections.run_program(context, side, PROGRAM, addresses, request=request.format(path))
+
+def _run_program(context: Context, side: Proxies, request: str, addresses: Collection[str]) -> dict[str, Json]:
+    """Run the program in a ready proxy, with the addresses and the request on stdin."""
+    kube = context.kube[side.place.datacenter]
+    pod = side.ready[0]
+    with PROGRAM.execute(kube, pod=pod, namespace=side.place.namespace, container=CONTROL_CONTAINER) as execution:
+        execution.send(f"{json.dumps(sorted(addresses))}\n{json.dumps(request)}\n".encode())
+        text = b"".join(execution.lines(monotonic() + PROGRAM_S, lambda: False))
+    try:
+        found = json.loads(text)
+        return {address: found[address] for address in addresses}
+    except (ValueError, LookupError, TypeError) as error:
+        raise MeshkitError(f"can't read the response of pod {pod}") from error
 
 
 def _ask_agent(

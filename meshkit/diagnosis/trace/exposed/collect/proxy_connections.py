@@ -1,40 +1,23 @@
-"""Open test connections from the pods of proxies. Only proxies up to 0.3.0 need exec for that."""
+"""Let the agents of proxies open test connections to an application or to an import.
+
+An agent tests only the addresses of its own ports, so that users who may only diagnose can ask it.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from functools import partial
 from http import HTTPStatus
-from time import monotonic
 from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.process.repeats import repeated
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.pod_program import Program
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, Proxies
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod import direct_tests
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONTROL_CONTAINER, GREETING_FILES, REFUSAL
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, REFUSAL
 from meshkit.services.expose.pod.proxy_view import Json, View
-
-CONNECT_S = 20.0
-CALL_FILES = (
-    "meshkit/base/pod/timed_http.py",
-    "meshkit/services/expose/pod/timed_calls.py",
-    "meshkit/services/expose/pod/proxy_names.py",
-    *GREETING_FILES,
-)
-PROGRAM = Program(
-    name="connect",
-    module="meshkit.diagnosis.trace.exposed.pod.connect_program",
-    files=("meshkit/diagnosis/trace/exposed/pod/connect_program.py", *CALL_FILES),
-)
-
-
-class OldProxyError(UnreachableError):
-    """A proxy lacks the page for direct tests."""
 
 
 def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:
@@ -45,12 +28,7 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
     pod = side.ready[0]
     known = side.pages[pod]["exports"] if pod in side.pages else [each["key"] for each in side.config["exports"]]
     served = [key for key in known if key in keys]
-    try:
-        pages = call_each(partial(read_tests, context, side, pod), served, limit=direct_tests.MAX_PAGES)
-    except OldProxyError:
-        addresses = read_addresses(context, side, keys)
-        results = _connect_by_exec(context, side, {address for each in addresses.values() for address in each})
-        return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+    pages = call_each(partial(read_tests, context, side, pod), served, limit=direct_tests.MAX_PAGES)
     return {key: _describe(page) for key, page in zip(served, pages, strict=True)}
 
 
@@ -72,18 +50,14 @@ def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> di
 def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
     """Connect from a ready proxy to one import: to its name, or to the addresses of its Service and its proxies."""
     key, to = _find_import(side, addresses)
-    pod = side.ready[0]
-    try:
-        results = _describe(read_tests(context, side, pod, key, to=to))
-    except OldProxyError:
-        return _connect_by_exec(context, side, addresses)
+    results = _describe(read_tests(context, side, side.ready[0], key, to=to))
     if missing := sorted(set(addresses) - results.keys()):
         raise create_untested_error(side, missing)
     return {address: results[address] for address in addresses}
 
 
 def read_tests(context: Context, side: Proxies, pod: str, key: str, **query: str) -> Json:
-    """Let a proxy's agent test a port. Return the results by address, or raise OldProxyError or another error."""
+    """Let a proxy's agent test a port. Return the results by address, or raise MeshkitError."""
     place = side.place
     path = f"{direct_tests.PAGE}?{urlencode({'key': key, **query})}"
     try:
@@ -94,7 +68,7 @@ def read_tests(context: Context, side: Proxies, pod: str, key: str, **query: str
         raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place)) from error
     if status == HTTPStatus.NOT_FOUND:
         hint = "upgrade the proxies: meshkit federate"
-        raise OldProxyError(f"pod {pod} is too old for this test", hint=hint, scope=str(place))
+        raise UnreachableError(f"pod {pod} is too old for this test", hint=hint, scope=str(place))
     raise MeshkitError(f"pod {pod} refused the test: {body}", scope=str(place))
 
 
@@ -119,35 +93,3 @@ def _describe(results: Json) -> dict[str, str]:
         address: f"{REFUSAL}{each['refusal']}" if "refusal" in each else each["error"] or CONNECTED
         for address, each in results.items()
     }
-
-
-@repeated
-def _connect_by_exec(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
-    if not addresses:
-        return {}
-    results = run_program(context, side, PROGRAM, addresses, arguments=(CONNECTED, REFUSAL))
-    return {address: str(result) for address, result in results.items()}
-
-
-def run_program(  # noqa: PLR0913 - a program, its place and its input
-    context: Context,
-    side: Proxies,
-    program: Program,
-    addresses: Collection[str],
-    *,
-    arguments: Sequence[str] = (),
-    request: str = "",
-) -> Json:
-    """Run a program in a ready proxy, with the addresses and the request on stdin. Return its results by address."""
-    kube = context.kube[side.place.datacenter]
-    pod = side.ready[0]
-    with program.execute(
-        kube, *arguments, pod=pod, namespace=side.place.namespace, container=CONTROL_CONTAINER
-    ) as execution:
-        execution.send(f"{json.dumps(sorted(addresses))}\n{json.dumps(request)}\n".encode())
-        text = b"".join(execution.lines(monotonic() + CONNECT_S, lambda: False))
-    try:
-        found = json.loads(text)
-        return {address: found[address] for address in addresses}
-    except (ValueError, LookupError, TypeError) as error:
-        raise MeshkitError(f"can't read the response of pod {pod}") from error

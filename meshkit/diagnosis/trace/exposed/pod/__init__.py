@@ -1,1 +1,1 @@
-"""Test connections and requests from a proxy's pod."""
+"""Send a request with headers from a proxy's pod."""
