@@ -50,23 +50,12 @@ class Sockets:
     peers: Mapping[tuple[str, int], int] = field(default_factory=dict)
     """The numbers of open connections, and of those that this pod has closed in the last minute, by their other end."""
 
-    def get_bound(self, port: int) -> list[str]:
-        """Return the addresses on which the pod listens on a port."""
-        return sorted(address for address, number in self.listeners if number == port)
-
     def count_connections(self, host: str, port: int) -> int:
         """Return the number of connections to a server. For a host name, take the busiest address with this port."""
         try:
             return self.peers.get((str(ipaddress.ip_address(host)), port), 0)
         except ValueError:
             return max((count for (_, number), count in self.peers.items() if number == port), default=0)
-
-    def is_listening(self, address: str, port: int) -> bool:
-        """Return whether a listener accepts connections to this address and port."""
-        accepting = {address, "::"}  # a listener on all IPv6 addresses usually accepts IPv4 too
-        if ":" not in address:
-            accepting.add("0.0.0.0")  # noqa: S104 - an address of another program
-        return not accepting.isdisjoint(self.get_bound(port))
 
 
 def parse_sockets(text: str, transport: str = "TCP") -> Sockets | None:

@@ -105,6 +105,8 @@ class PathRestart:
     context: str
     memory_fix: str = ""
     """How to give the container more memory, if meshkit manages it."""
+    failed_probe: str = ""
+    """The message of the liveness probe that caused the restart, if the trace has read the pod's events."""
 
     def __str__(self) -> str:
         return f"{self.datacenter}: {self.restart}"

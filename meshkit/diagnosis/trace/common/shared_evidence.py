@@ -7,9 +7,9 @@ revision that only they have often explains why.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_condition, get_labels, get_value, is_ready
@@ -22,6 +22,8 @@ from meshkit.mesh.consul import envoy_admin
 # The lowest HTTP status of client errors and of server errors.
 CLIENT_ERROR = 400
 SERVER_ERROR = 500
+
+T = TypeVar("T")
 
 
 class DataSource(NamedTuple):
@@ -98,11 +100,17 @@ TRAIT_LABELS = {
 }
 
 
+def find_distinguishing(affected: Sequence[Collection[T]], others: Sequence[Collection[T]]) -> list[T]:
+    """Return the traits that all affected pods have, and none of the others. Without others, no trait stands out."""
+    if not affected or not others:
+        return []
+    shared = (trait for trait in affected[0] if all(trait in each for each in affected))
+    return [trait for trait in shared if not any(trait in each for each in others)]
+
+
 def describe_shared(failing: Sequence[Manifest], working: Sequence[Manifest]) -> str:
     """Return the node, zone, image or revision of all failing pods that no working pod has, or an empty string."""
-    if not failing or not working:
-        return ""
-    shared = set.intersection(*map(_list_traits, failing)).difference(*map(_list_traits, working))
+    shared = find_distinguishing([*map(_list_traits, failing)], [*map(_list_traits, working)])
     subject = "pods have" if len(failing) > 1 else "pod has"
     return f"only the affected {subject} {' and '.join(sorted(shared))}" if shared else ""
 

@@ -18,6 +18,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_ready, kubectl
 from meshkit.clusters.backends.client_protocols import Kube, Ref
+from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.shared_evidence import describe_shared, list_manifests, list_pods, parse_pod
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Finding, fill_placeholders
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
@@ -31,7 +32,7 @@ from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes
 from meshkit.diagnosis.trace.follow_ups import cluster_steps
 from meshkit.diagnosis.trace.follow_ups.follow_up_runner import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.mesh.collect.path_end_reader import read_sockets
-from meshkit.diagnosis.trace.plain.network_policies import Flow, Party, find_port
+from meshkit.diagnosis.trace.plain.network_policies import Flow, Party
 from meshkit.mesh.checks import server_checks
 from meshkit.mesh.checks.health_check import fill_placeholders as fill_check_placeholders
 from meshkit.mesh.consul import envoy_admin
@@ -81,6 +82,14 @@ class Subject:
         named = [pod for pod in application.pods if f" {get_name(pod)} " in self.finding.fix]
         return named or application.find_pods(self.evidence.affected) or list(application.pods)
 
+    @property
+    def destination(self) -> Destination:
+        """The exposed Service with these pods."""
+        spec = get_value(self.evidence.service, "spec") or {}
+        number = self.evidence.path.port.port
+        port: Manifest = next((each for each in spec.get("ports") or () if each["port"] == number), {})
+        return Destination(selector=spec.get("selector") or {}, target_port=port.get("targetPort"), pods=self.pods)
+
 
 TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
 """The start of an alert and of a handshake message (RFC 8446, section 5.1)."""
@@ -89,21 +98,20 @@ TLS_S = 2.0
 
 def _explain_selector(subject: Subject) -> Conclusion | None:
     """Return why the Service selects no pod."""
-    service = subject.evidence.service
-    selector = get_value(service, "spec.selector")
-    if not service or not selector or subject.pods:
+    destination = subject.destination
+    if not destination.selects_no_pod:
         return None
     kube = subject.kube
     namespace = subject.evidence.path.home.namespace
     command = kubectl(kube.context, namespace)
     for kind in ("Deployment", "StatefulSet"):
-        for workload in kube.list(kind, namespace):
-            if selector.items() <= (get_value(workload, "spec.template.metadata.labels") or {}).items():
-                fix = f"find out why it creates no pod: {command} describe {kind.lower()} {get_name(workload)}"
-                unknown = Conclusion(f"the selector matches {kind} {get_name(workload)}", fix)
-                return cluster_steps.explain_replicas(kube, kind, workload) or unknown
+        for workload in destination.select_workloads(kube.list(kind, namespace)):
+            fix = f"find out why it creates no pod: {command} describe {kind.lower()} {get_name(workload)}"
+            unknown = Conclusion(f"the selector matches {kind} {get_name(workload)}", fix)
+            return cluster_steps.explain_replicas(kube, kind, workload) or unknown
+    wanted = destination.selector.items()
     labels = [get_labels(pod).items() for pod in kube.list("Pod", namespace, only=("metadata",))]
-    missing = min((selector.items() - each for each in labels), key=len, default=selector.items())
+    missing = min((wanted - each for each in labels), key=len, default=wanted)
     if not missing:
         return None
     text = f"the selector matches no pod or workload, because of {', '.join(sorted(map('='.join, missing)))}"
@@ -112,17 +120,16 @@ def _explain_selector(subject: Subject) -> Conclusion | None:
 
 def _explain_port_name(subject: Subject) -> Conclusion | None:
     """Return a target port whose name no pod has."""
-    ports = get_value(subject.evidence.service, "spec.ports") or ()
-    target = next((each.get("targetPort") for each in ports if each["port"] == subject.evidence.path.port.port), None)
-    if not isinstance(target, str) or not subject.pods or any(find_port(pod, target) for pod in subject.pods):
+    destination = subject.destination
+    if not destination.lacks_named_port:
         return None
-    return Conclusion(f"no pod has a port with the name {target}", "correct targetPort in the Service")
+    return Conclusion(f"no pod has a port with the name {destination.target_port}", "correct targetPort in the Service")
 
 
-def explain_unready(subject: Subject) -> Conclusion | None:
+def _explain_unready(subject: Subject) -> Conclusion | None:
     """Return why no pod is ready. A running member may wait for peers that can't reach it until it is ready."""
     evidence = subject.evidence
-    if not evidence.service or any(map(is_ready, subject.pods)):
+    if not subject.destination.has_only_unready_pods:
         return None
     if exited := cluster_steps.explain_exit(subject.kube, subject.pods):
         return exited
@@ -141,12 +148,13 @@ def _explain_listener(subject: Subject) -> Conclusion | None:
         return None
     pod = parse_pod(found[0])
     port = int(refusing[0].rpartition(":")[2])
-    sockets = read_sockets(subject.kube, pod)
-    if sockets.is_listening(pod.address, port):
+    destination = Destination(address=pod.address, port=port, listeners=read_sockets(subject.kube, pod).listeners)
+    if destination.is_listening:
         return Conclusion(f"pod {pod.name} listens on port {port}")
-    if bound := sockets.get_bound(port):
-        return Conclusion(f"pod {pod.name} listens only on {', '.join(bound)}", "let the application listen on 0.0.0.0")
-    others = sorted({number for _, number in sockets.listeners if sockets.is_listening(pod.address, number)})
+    if destination.listens_at_other_address:
+        text = f"pod {pod.name} listens only on {', '.join(destination.bound_addresses)}"
+        return Conclusion(text, "let the application listen on 0.0.0.0")
+    others = destination.reachable_ports
     if not others:
         command = f"{kubectl(subject.kube.context, pod.namespace)} logs {pod.name} --all-containers --tail 50"
         return Conclusion(
@@ -378,7 +386,7 @@ def _quote_application(subject: Subject) -> Conclusion | None:
 STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "application_closes": (_explain_exit, explain_tls, _quote_application),
     "application_errors": (_quote_application,),
-    "application_no_pods": (_explain_selector, _explain_port_name, explain_unready),
+    "application_no_pods": (_explain_selector, _explain_port_name, _explain_unready),
     "application_refuses": (_explain_exit, _explain_listener, _explain_application_policies),
     "application_slow": (_explain_delay, _quote_application),
     "application_unreachable": (_explain_application_policies,),

@@ -18,6 +18,7 @@ from typing import Any
 from meshkit.base.kubernetes import get_condition, get_name, kubectl
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common import consul_catalog
+from meshkit.diagnosis.trace.common.application_hop import find_port
 from meshkit.diagnosis.trace.common.consul_catalog import Rule
 from meshkit.diagnosis.trace.common.shared_evidence import list_manifests
 from meshkit.diagnosis.trace.engine.cause import SERVER_LOGS, Conclusion
@@ -28,7 +29,6 @@ from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, path
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import list_gateways
 from meshkit.diagnosis.trace.mesh.collect.consul_view_reader import NO_SERVICE, WAN_TIMEOUT_S
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import GATEWAYS, REPLICATION, Entries, PathEnd
-from meshkit.diagnosis.trace.plain.network_policies import find_port
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT

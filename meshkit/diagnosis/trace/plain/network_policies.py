@@ -17,8 +17,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from meshkit.base.kubernetes import Manifest, get_containers, get_labels, get_name, is_selected
+from meshkit.base.kubernetes import Manifest, get_labels, get_name, is_selected
 from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.diagnosis.trace.common.application_hop import find_port
 from meshkit.diagnosis.trace.plain.plain_arguments import format_range, is_in_range
 from meshkit.diagnosis.trace.plain.plain_path import Backend
 
@@ -116,13 +117,6 @@ def decide(policies: Sequence[Manifest], flow: Flow, direction: Direction) -> De
 def get_stable_labels(pod: Manifest) -> dict[str, str]:
     """Return the labels that all pods of a workload share."""
     return {key: value for key, value in get_labels(pod).items() if not key.endswith(GENERATED_LABELS)}
-
-
-def find_port(pod: Manifest, name: str, protocol: str = "TCP") -> int | None:
-    """Return the number of a pod's named port."""
-    ports = (port for container in get_containers(pod) for port in container.get("ports") or ())
-    named = (port for port in ports if (port.get("name"), port.get("protocol", "TCP")) == (name, protocol))
-    return next((port["containerPort"] for port in named), None)
 
 
 def is_applied(policy: Manifest, own: Party, direction: Direction) -> bool:

@@ -17,13 +17,13 @@ from enum import StrEnum
 from typing import Literal, NamedTuple
 
 from meshkit.base.kubernetes import Manifest
-from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.protocols.header_fields import Fields
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
+from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.container_readings import Sockets
-from meshkit.diagnosis.trace.common.pod_history import Restart
+from meshkit.diagnosis.trace.common.pod_history import PathRestart
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.trace_result import PathService
 from meshkit.diagnosis.trace.plain.plain_arguments import Target, TraceOptions, Via
@@ -171,6 +171,10 @@ class Inside:
     without_prefix: Attempt | None = None
     """The answer to the URL path without the prefix of the route's rule."""
 
+    def get_destination(self, address: str, port: int) -> Destination:
+        """Return an address and a port of the pod, with its sockets after the requests."""
+        return Destination(address=address, port=port, listeners=self.after.listeners if self.after else None)
+
     def count(self, counter: str) -> int:
         """Return how much a counter of the kernel rose during the requests."""
         if not self.before or not self.after:
@@ -186,15 +190,6 @@ def summarize(results: Sequence[object]) -> str:
 def summarize_counts(counts: Counter[str]) -> str:
     """Return each result with its share of all results."""
     return ", ".join(f"{text} ({count} of {counts.total()})" for text, count in counts.items())
-
-
-class PathRestart(NamedTuple):
-    """A restart in a pod on the path. ``failed_probe`` is the message of the liveness probe that caused it."""
-
-    hop: Hop
-    context: str
-    restart: Restart
-    failed_probe: str = ""
 
 
 class Throttling(NamedTuple):

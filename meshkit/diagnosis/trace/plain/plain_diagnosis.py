@@ -158,7 +158,7 @@ def _list_other_servers(e: PlainEvidence) -> Iterator[str]:
 def _list_inside(e: PlainEvidence) -> Iterator[str]:
     for endpoint, inside in e.inside.items():
         if inside.after:
-            bound = ", ".join(inside.after.get_bound(endpoint.port)) or "no address"
+            bound = ", ".join(inside.get_destination(endpoint.address, endpoint.port).bound_addresses) or "no address"
             yield f"{endpoint} listens on port {endpoint.port} at {bound}"
         results = [f"HTTP status {each}" for each in sorted(inside.statuses)] or [str(inside.answer or inside.error)]
         if any(results):

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from meshkit.base.kubernetes import Manifest, get_name
+from meshkit.diagnosis.trace.common.application_hop import Destination
 
 PolicyVerdict = Literal["allowed", "denied", "partly", "unknown", "absent"]
 
@@ -53,6 +54,12 @@ class Backend:
     def spec(self) -> Manifest:
         """Return the Service's spec, which is empty for a single pod."""
         return self.service.get("spec") or {}
+
+    @property
+    def destination(self) -> Destination:
+        """Return the Service's selector and target port, with its pods."""
+        selector = self.spec.get("selector") or {}
+        return Destination(selector=selector, target_port=self.service_port.get("targetPort"), pods=self.pods)
 
     @property
     def ready(self) -> list[Endpoint]:

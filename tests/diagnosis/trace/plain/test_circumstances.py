@@ -10,10 +10,10 @@ import pytest
 from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, NOW, POD, SERVICE, create, create_pod
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
-from meshkit.diagnosis.trace.common.pod_history import list_restarts
+from meshkit.diagnosis.trace.common.pod_history import PathRestart, list_restarts
 from meshkit.diagnosis.trace.plain.collect.proxy_log import parse_idle_limit
 from meshkit.diagnosis.trace.plain.corefile import find_forward
-from meshkit.diagnosis.trace.plain.path_record import Forwarding, Origin, PathRestart, ReplicaSet, Upstream
+from meshkit.diagnosis.trace.plain.path_record import Forwarding, Origin, ReplicaSet, Upstream
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.plain_path import Endpoint, Leg, Route
@@ -61,7 +61,7 @@ def get_outcome(*attempts, **fields):
 def test_only_recent_restart_of_server_degrades(hop, reason, minutes, outcome):
     ended = {"exitCode": 137, "reason": reason, "finishedAt": (NOW - timedelta(minutes=minutes)).isoformat()}
     pod = POD | {"status": {"containerStatuses": [{"name": "main", "lastState": {"terminated": ended}}]}}
-    restarts = [PathRestart(hop, "aks", each) for each in list_restarts(pod, NOW)]
+    restarts = [PathRestart(each, hop, "aks", "aks") for each in list_restarts(pod, NOW)]
     assert get_outcome(GOOD, restarts=restarts) == outcome
     assert get_outcome(DROPPED, restarts=restarts) == "unknown"
 

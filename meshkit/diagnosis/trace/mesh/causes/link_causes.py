@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.model.thresholds import HEAVY_LOSS, is_lossy
 from meshkit.base.platforms import nat_ports
+from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.shared_causes import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
 from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, request_progress
@@ -108,7 +109,6 @@ def _detect_exhausted_ports(evidence: Evidence) -> Problems:
         yield Problem(text, source.datacenter, fix=found.hint.replace("CONTEXT", shlex.quote(source.context)))
 
 
-ALL_ADDRESSES = ("0.0.0.0", "::", "0:0:0:0:0:0:0:0")  # noqa: S104 - addresses that others listen on
 DROPPED = frozenset({"timeout_connect", "unreachable", "no_route", "prohibited"})
 
 INSIDE_CLUSTERS = Causes[Evidence]("source gateway")
@@ -197,7 +197,7 @@ def _is_listening(evidence: Evidence) -> bool:
     if pod is None or entry is None or entry.address != pod.address:
         return False
     places = {*(pod.listening or ()), *(proxy.listeners.values() if proxy else ())}
-    return any(port == entry.port and host in {entry.address, *ALL_ADDRESSES} for host, port in places)
+    return Destination(address=entry.address, port=entry.port, listeners=places).is_listening
 
 
 def _is_dropped_before_sidecar(evidence: Evidence) -> bool:

@@ -15,6 +15,7 @@ from datetime import timedelta
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
 from meshkit.base.redaction import shorten
+from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.pod_history import MEMORY_KILL, PathRestart, list_restarts
 from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, list_manifests
 from meshkit.diagnosis.trace.engine.cause import Causes, Rank
@@ -35,14 +36,11 @@ READY_PORT = 20200
 """The port of Envoy's readiness probe."""
 
 LOOPBACK = frozenset({"127.0.0.1", "::1"})
-ALL_ADDRESSES = frozenset({"0.0.0.0", "::", "0:0:0:0:0:0:0:0"})  # noqa: S104 - addresses that others listen on
 ROUTE_TIMEOUT = "upstream request timeout"
 ENVOY_ERRORS = frozenset({"upstream connect error", "no healthy upstream", ROUTE_TIMEOUT})
 READ_LOG = "follow the server's error, and read its log: {pod_logs}"
 MAX_OUTPUT_LENGTH = 160
 RECEIVED = ("cluster.local_app.", "upstream_cx_rx_bytes_total")
-
-Sockets = frozenset[tuple[str, int]]
 
 SIDECAR_CLOSES = "the sidecar closes the connection or returns 503, because it can't reach the service"
 SOCKETS = "the pod's listening sockets don't include the sidecar's target"
@@ -60,28 +58,18 @@ def _find_target(evidence: Evidence) -> tuple[str, int] | None:
     return entry.local if entry and entry.local[1] else None
 
 
-def _find_sockets(evidence: Evidence) -> Sockets | None:
-    """Return the sockets on which the pod's programs other than Envoy listen."""
+def _get_destination(evidence: Evidence) -> Destination:
+    """Return the sidecar's target, with the sockets on which the pod's programs other than Envoy listen."""
     pod = evidence.destination.pod
     proxy = evidence.destination.sidecar
     entry = path_components.find_sidecar(evidence.destination)
-    if pod is None or pod.listening is None:
-        return None
+    target = _find_target(evidence)
+    if target is None or pod is None or pod.listening is None:
+        return Destination()
     own = {port for _, port in proxy.listeners.values()} if proxy else set()
     own |= {ADMIN_PORT, READY_PORT} | ({entry.port} if entry else set())
-    return frozenset((address, port) for address, port in pod.listening if port not in own)
-
-
-def _find_mismatch(evidence: Evidence) -> tuple[str, int, Sockets] | None:
-    """Return the sidecar's target and the listening sockets if no program listens on the target."""
-    target = _find_target(evidence)
-    sockets = _find_sockets(evidence)
-    if target is None or sockets is None:
-        return None
-    address, port = target
-    hosts = ALL_ADDRESSES | (LOOPBACK if address in LOOPBACK else {address})
-    is_listening = any(bound_port == port and host in hosts for host, bound_port in sockets)
-    return None if is_listening else (address, port, sockets)
+    listeners = [(address, port) for address, port in pod.listening if port not in own]
+    return Destination(address=target[0], port=target[1], listeners=listeners)
 
 
 def _get_failed_containers(evidence: Evidence) -> tuple[str, ...]:
@@ -137,12 +125,10 @@ def _detect_critical(evidence: Evidence) -> Problems:
     "'{port}'",
 )
 def _detect_wrong_port(evidence: Evidence) -> Problems:
-    if mismatch := _find_mismatch(evidence):
-        _, port, sockets = mismatch
-        others = sorted({at for _, at in sockets})
-        if others and port not in others and not _get_failed_containers(evidence):
-            text = f"the sidecar forwards to port {port}, but the pod listens on {', '.join(map(str, others))}"
-            yield Problem(text, names={"port": str(others[0])})
+    pod = _get_destination(evidence)
+    if pod.has_closed_port and pod.ports and not _get_failed_containers(evidence):
+        text = f"the sidecar forwards to port {pod.port}, but the pod listens on {', '.join(map(str, pod.ports))}"
+        yield Problem(text, names={"port": str(pod.ports[0])})
 
 
 @SERVICE.add(
@@ -153,10 +139,9 @@ def _detect_wrong_port(evidence: Evidence) -> Problems:
     fix="set the sidecar's LocalServiceAddress to 127.0.0.1, or let the service listen on all addresses",
 )
 def _detect_loopback_only(evidence: Evidence) -> Problems:
-    if mismatch := _find_mismatch(evidence):
-        address, port, sockets = mismatch
-        if any(at == port and host in LOOPBACK for host, at in sockets):
-            yield Problem(f"the service listens only on loopback, but the sidecar forwards to {address}:{port}")
+    pod = _get_destination(evidence)
+    if pod.listens_at_other_address and pod.address not in LOOPBACK and LOOPBACK.intersection(pod.bound_addresses):
+        yield Problem(f"the service listens only on loopback, but the sidecar forwards to {pod.address}:{pod.port}")
 
 
 @SERVICE.add(
@@ -167,11 +152,10 @@ def _detect_loopback_only(evidence: Evidence) -> Problems:
     fix="let the service listen on 127.0.0.1 or on all addresses, or set LocalServiceAddress to the pod's address",
 )
 def _detect_not_on_loopback(evidence: Evidence) -> Problems:
-    if mismatch := _find_mismatch(evidence):
-        address, port, sockets = mismatch
-        hosts = sorted(host for host, at in sockets if at == port and host not in LOOPBACK)
-        if hosts and address in LOOPBACK:
-            yield Problem(f"the sidecar forwards to {address}:{port}, but the service listens only on {hosts[0]}")
+    pod = _get_destination(evidence)
+    if pod.listens_at_other_address and pod.address in LOOPBACK and LOOPBACK.isdisjoint(pod.bound_addresses):
+        target = f"{pod.address}:{pod.port}"
+        yield Problem(f"the sidecar forwards to {target}, but the service listens only on {pod.bound_addresses[0]}")
 
 
 @SERVICE.add(
@@ -182,13 +166,13 @@ def _detect_not_on_loopback(evidence: Evidence) -> Problems:
     fix="check whether the service has started: {pod_logs}",
 )
 def _detect_not_listening(evidence: Evidence) -> Problems:
-    if mismatch := _find_mismatch(evidence):
-        _, port, sockets = mismatch
-        failed = _get_failed_containers(evidence)
-        if failed and all(at != port for _, at in sockets):
-            yield Problem(f"no program listens on port {port}, and the pod is not ready: {'; '.join(failed)}")
-        elif not sockets:
-            yield Problem(f"the sidecar forwards to port {port}, but no program in the pod is listening")
+    pod = _get_destination(evidence)
+    if not pod.has_closed_port:
+        return
+    if failed := _get_failed_containers(evidence):
+        yield Problem(f"no program listens on port {pod.port}, and the pod is not ready: {'; '.join(failed)}")
+    elif not pod.ports:
+        yield Problem(f"the sidecar forwards to port {pod.port}, but no program in the pod is listening")
 
 
 @SERVICE.add(

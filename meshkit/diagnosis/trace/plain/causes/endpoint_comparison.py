@@ -12,7 +12,8 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.base.kubernetes import Manifest, get_condition, get_containers, get_labels, get_value
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.common.container_readings import Sockets
+from meshkit.diagnosis.trace.common.application_hop import Destination
+from meshkit.diagnosis.trace.common.shared_evidence import find_distinguishing
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint
 from meshkit.diagnosis.trace.plain.pod.trace_messages import REFUSED, Attempt
@@ -30,14 +31,14 @@ def find_empty(e: PlainEvidence) -> Backend | None:
     return backend if is_empty and e.may_not_connect else None
 
 
-def find_deaf(e: PlainEvidence) -> dict[Endpoint, Sockets]:
+def find_deaf(e: PlainEvidence) -> dict[Endpoint, Destination]:
     """Return the endpoints without a listener, if that explains the failure. They would refuse, not time out."""
     is_refused = e.failure and e.may_not_connect and (e.failure.stage != "connect" or e.failure.error == REFUSED)
     if not is_refused and e.transport != "UDP":
         return {}
-    tables = {each: inside.after for each, inside in e.inside.items() if inside.after}
-    deaf = {each: table for each, table in tables.items() if not table.is_listening(each.address, each.port)}
-    return deaf if e.works or len(deaf) == len(tables) else {}
+    known = {each: inside.get_destination(each.address, each.port) for each, inside in e.inside.items() if inside.after}
+    deaf = {each: destination for each, destination in known.items() if destination.is_refusing}
+    return deaf if e.works or len(deaf) == len(known) else {}
 
 
 def find_failing(e: PlainEvidence) -> dict[Endpoint, str]:
@@ -83,11 +84,7 @@ def list_others(e: PlainEvidence, group: Sequence[Endpoint]) -> list[Endpoint]:
 
 def find_shared(group: Sequence[Endpoint], others: Sequence[Endpoint]) -> dict[str, str]:
     """Return the traits that all endpoints of a group have, and none of the others."""
-    shared = _get_traits(group[0]) if others else {}
-    for endpoint in (*group, *others):
-        traits = _get_traits(endpoint)
-        shared = {key: value for key, value in shared.items() if (traits.get(key) == value) == (endpoint in group)}
-    return {key: value for key, value in shared.items() if value}
+    return dict(find_distinguishing([*map(_list_traits, group)], [*map(_list_traits, others)]))
 
 
 def describe_group(group: Sequence[Endpoint], others: Sequence[Endpoint]) -> str:
@@ -97,7 +94,7 @@ def describe_group(group: Sequence[Endpoint], others: Sequence[Endpoint]) -> str
     return f"{names}, {'the only endpoint' if len(group) == 1 else 'all endpoints'} {traits}" if traits else names
 
 
-def _get_traits(endpoint: Endpoint) -> dict[str, str]:
+def _list_traits(endpoint: Endpoint) -> list[tuple[str, str]]:
     traits = {"on node": endpoint.node, "in zone": endpoint.zone}
     if pod := endpoint.pod:
         labels = get_labels(pod)
@@ -106,7 +103,7 @@ def _get_traits(endpoint: Endpoint) -> dict[str, str]:
         traits[WORKLOAD] = owner.removesuffix(f"-{revision}")
         traits[REVISION] = revision
         traits["with image"] = find_server(pod, endpoint.port).get("image", "")
-    return traits
+    return [(name, value) for name, value in traits.items() if value]
 
 
 def has_overflow(e: PlainEvidence) -> bool:

@@ -10,10 +10,10 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value, is_ready
+from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.common.container_readings import Sockets
-from meshkit.diagnosis.trace.common.pod_history import OUT_OF_MEMORY
+from meshkit.diagnosis.trace.common.application_hop import Destination, find_port
+from meshkit.diagnosis.trace.common.pod_history import OUT_OF_MEMORY, PathRestart
 from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import (
@@ -28,8 +28,6 @@ from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import (
     list_others,
 )
 from meshkit.diagnosis.trace.plain.causes.policy_causes import explain_mesh_denial
-from meshkit.diagnosis.trace.plain.network_policies import find_port
-from meshkit.diagnosis.trace.plain.path_record import PathRestart
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Endpoint
 from meshkit.diagnosis.trace.plain.pod.trace_messages import CLOSED, MESH_DENIED, RESET, TIMEOUT
@@ -50,10 +48,9 @@ def _detect(endpoint: Endpoint, text: str) -> Problem:
     fix="correct what the pod's state and events report: {kubectl} describe pod {pod}",
 )
 def _detect_destination_not_ready(e: PlainEvidence) -> Problems:
-    if (backend := find_empty(e)) and backend.pods:
+    if (backend := find_empty(e)) and backend.pods and backend.destination.has_only_unready_pods:
         pod = backend.pods[0]
-        if not any(is_ready(each) and "deletionTimestamp" not in each["metadata"] for each in backend.pods):
-            yield Problem(f"0 of {len(backend.pods)} pods are ready; pod {get_name(pod)} {describe_state(pod)}")
+        yield Problem(f"0 of {len(backend.pods)} pods are ready; pod {get_name(pod)} {describe_state(pod)}")
 
 
 @PODS.add(
@@ -85,10 +82,9 @@ def _detect_destination_terminated(e: PlainEvidence) -> Problems:
     fix="make the application listen on 0.0.0.0 or ::, as with PostgreSQL's listen_addresses or MySQL's bind-address",
 )
 def _detect_destination_loopback_only(e: PlainEvidence) -> Problems:
-    if deaf := find_deaf(e):
-        endpoint, sockets = next(iter(deaf.items()))
-        if bound := sockets.get_bound(endpoint.port):
-            yield _detect(endpoint, f"listens on port {endpoint.port} only at {', '.join(bound)}")
+    for endpoint, pod in list(find_deaf(e).items())[:1]:
+        if pod.listens_at_other_address:
+            yield _detect(endpoint, f"listens on port {pod.port} only at {', '.join(pod.bound_addresses)}")
 
 
 @PODS.add(
@@ -100,20 +96,28 @@ def _detect_destination_loopback_only(e: PlainEvidence) -> Problems:
     "{kubectl} logs {pod} --all-containers --tail 50",
 )
 def _detect_destination_not_listening(e: PlainEvidence) -> Problems:
-    if deaf := find_deaf(e):
-        endpoint, sockets = next(iter(deaf.items()))
-        if sockets.get_bound(endpoint.port):
-            return
-        wanted = e.backend.service_port.get("targetPort") if e.backend else None
-        wanted = find_port(endpoint.pod, wanted) if endpoint.pod and isinstance(wanted, str) else wanted
-        if wanted and e.backend and e.backend.spec.get("clusterIP") == "None" and sockets.get_bound(wanted):
-            text = f"listens on port {wanted}, and a headless Service doesn't translate port {endpoint.port}"
-            yield replace(_detect(endpoint, text), fix=f"connect to port {wanted}, or use a Service with a cluster IP")
-        else:
-            ports = ", ".join(map(str, sorted({port for _, port in sockets.listeners})[:10])) or "none"
-            text = f"doesn't listen on port {endpoint.port}; its open {e.transport} ports are: {ports}"
-            fix = _exclude_workload(e, endpoint) or _correct_port(e, endpoint, sockets)
-            yield replace(_detect(endpoint, text), fix=fix)
+    for endpoint, pod in list(find_deaf(e).items())[:1]:
+        if pod.has_closed_port:
+            yield _explain_headless_port(e, endpoint, pod) or _explain_closed_port(e, endpoint, pod)
+
+
+def _explain_headless_port(e: PlainEvidence, endpoint: Endpoint, pod: Destination) -> Problem | None:
+    """Return a problem if the pod listens on the target port of a headless Service."""
+    if not e.backend or e.backend.spec.get("clusterIP") != "None":
+        return None
+    wanted = e.backend.destination.target_port
+    if endpoint.pod and isinstance(wanted, str):
+        wanted = find_port(endpoint.pod, wanted)
+    if wanted not in pod.ports:
+        return None
+    text = f"listens on port {wanted}, and a headless Service doesn't translate port {endpoint.port}"
+    return replace(_detect(endpoint, text), fix=f"connect to port {wanted}, or use a Service with a cluster IP")
+
+
+def _explain_closed_port(e: PlainEvidence, endpoint: Endpoint, pod: Destination) -> Problem:
+    ports = ", ".join(map(str, pod.ports[:10])) or "none"
+    found = _detect(endpoint, f"doesn't listen on port {endpoint.port}; its open {e.transport} ports are: {ports}")
+    return replace(found, fix=_exclude_workload(e, endpoint) or _correct_port(e, endpoint, pod))
 
 
 def _exclude_workload(e: PlainEvidence, endpoint: Endpoint) -> str:
@@ -124,18 +128,18 @@ def _exclude_workload(e: PlainEvidence, endpoint: Endpoint) -> str:
     return ""
 
 
-def _correct_port(e: PlainEvidence, endpoint: Endpoint, sockets: Sockets) -> str:
+def _correct_port(e: PlainEvidence, endpoint: Endpoint, pod: Destination) -> str:
     """Return a fix if no pod has the Service's port, and only one other port or protocol can be meant."""
     backend = e.backend
     if not backend or not endpoint.pod or not backend.service_port or backend.entrance == "pod address" or e.works:
         return ""
-    if endpoint.port in sockets.other_ports:
+    sockets = e.inside[endpoint].after
+    if sockets and endpoint.port in sockets.other_ports:
         other = "UDP" if e.transport == "TCP" else "TCP"
         return (
             f"the pod listens on {other}; forward that protocol: {repairs.set_port_field(backend, 'protocol', other)}"
         )
-    ports = {port for _, port in sockets.listeners if sockets.is_listening(endpoint.address, port)}
-    ports -= {each["targetPort"] for each in backend.spec["ports"]}
+    ports = set(pod.reachable_ports) - {each["targetPort"] for each in backend.spec["ports"]}
     declared = {port["containerPort"] for c in get_containers(endpoint.pod) for port in c.get("ports") or ()}
     if len(meant := ports & declared or ports) != 1:
         return ""

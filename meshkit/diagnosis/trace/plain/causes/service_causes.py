@@ -10,7 +10,7 @@ from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_empty
-from meshkit.diagnosis.trace.plain.network_policies import find_port, get_stable_labels
+from meshkit.diagnosis.trace.plain.network_policies import get_stable_labels
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint
 from meshkit.diagnosis.trace.plain.pod.trace_messages import TIMEOUT
@@ -84,7 +84,7 @@ def _detect_service_no_pods(e: PlainEvidence) -> Problems:
     fix="make the selector and the pods' labels agree: {kubectl} get pods --show-labels",
 )
 def _detect_service_selects_nothing(e: PlainEvidence) -> Problems:
-    if (backend := find_empty(e)) and backend.pods is not None and not backend.pods and not backend.workloads:
+    if (backend := find_empty(e)) and backend.destination.selects_no_pod and not backend.workloads:
         selector = backend.spec["selector"]
         meant = _correct_selector(backend)
         pods = [pod for pod in backend.neighbors if meant.items() <= get_labels(pod).items()]
@@ -119,14 +119,12 @@ def _correct_selector(backend: Backend) -> dict[str, str]:
     fix="use the name or number of a container's port as targetPort: {kubectl} describe service {service}",
 )
 def _detect_service_target_port_unknown(e: PlainEvidence) -> Problems:
-    if (backend := find_empty(e)) and backend.pods:
-        name = backend.service_port.get("targetPort")
-        if isinstance(name, str) and not any(find_port(pod, name) for pod in backend.pods):
-            pod = backend.pods[0]
-            ports = [port["containerPort"] for each in get_containers(pod) for port in each.get("ports") or ()]
-            command = repairs.set_port_field(backend, "targetPort", ports[0]) if len(ports) == 1 else ""
-            text = f"{backend} has targetPort {name}, and pod {get_name(pod)} has no such port"
-            yield Problem(text, fix=command and f"use the pod's only port: {command}")
+    if (backend := find_empty(e)) and backend.pods and backend.destination.lacks_named_port:
+        pod = backend.pods[0]
+        ports = [port["containerPort"] for each in get_containers(pod) for port in each.get("ports") or ()]
+        command = repairs.set_port_field(backend, "targetPort", ports[0]) if len(ports) == 1 else ""
+        text = f"{backend} has targetPort {backend.destination.target_port}, and pod {get_name(pod)} has no such port"
+        yield Problem(text, fix=command and f"use the pod's only port: {command}")
 
 
 @CAUSES.add(

@@ -7,17 +7,17 @@ that changed in the last day. Their times come from ``managedFields``. Kubernete
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 
 from meshkit.base.kubernetes import Manifest, get_labels, get_latest_start, get_name, get_value, is_ready, is_selected
 from meshkit.base.model.problems import Hop
 from meshkit.base.redaction import shorten
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.common.pod_history import RECENT, Restart, format_age, list_restarts
+from meshkit.diagnosis.trace.common.pod_history import RECENT, PathRestart, Restart, format_age, list_restarts
 from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import describe_state
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects, get_cluster
 from meshkit.diagnosis.trace.plain.collect.dns_readings import list_dns_pods
-from meshkit.diagnosis.trace.plain.path_record import PathRestart
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 
 MAX_LINES = 4
@@ -36,7 +36,8 @@ def add_history(evidence: PlainEvidence, clusters: Sequence[Objects], now: datet
         uid = pod["metadata"].get("uid")
         events = [each for each in list_warnings(objects, namespace) if each["involvedObject"].get("uid") == uid]
         for restart in list_restarts(pod, now):
-            evidence.restarts.append(PathRestart(hop, objects.context, restart, _find_failed_probe(restart, events)))
+            found = PathRestart(restart, hop, datacenter=objects.context, context=objects.context)
+            evidence.restarts.append(replace(found, failed_probe=_find_failed_probe(restart, events)))
         name = f"pod {objects.context}/{namespace}/{get_name(pod)}"
         since = max((get_latest_start(pod) or now) + STARTING, now - RECENT)
         if events and (time := _get_time(events[-1])) > since:

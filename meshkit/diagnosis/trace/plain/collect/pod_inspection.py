@@ -135,7 +135,7 @@ class Inspector:
             attempt = request_exchange.send(request)
         if not attempt.is_answer:
             # A port forward also ends if nothing listens on the loopback interface.
-            is_open = inside.after and inside.after.is_listening(LOOPBACK, endpoint.port)
+            is_open = inside.get_destination(LOOPBACK, endpoint.port).is_listening
             is_closed = is_open and attempt.error in (CLOSED, RESET)
             if attempt.error == TIMEOUT:
                 inside.error = TIMEOUT

@@ -161,18 +161,17 @@ def read_backend(objects: Objects, service: Manifest, entrance: Entrance, port: 
         return backend
     selector = spec.get("selector") or {}
     pods = objects.list_pods(namespace, selector) if selector else None
-    if pods is not None and not pods:
-        workloads = [each for kind in WORKLOADS[:3] for each in objects.list(kind, namespace) or ()]
-        owners = [
-            each for each in workloads if selector.items() <= each["spec"]["template"]["metadata"]["labels"].items()
-        ]
+    backend = replace(backend, pods=pods)
+    if backend.destination.selects_no_pod:
+        workloads = (each for kind in WORKLOADS[:3] for each in objects.list(kind, namespace) or ())
+        owners = backend.destination.select_workloads(workloads)
         backend = replace(backend, neighbors=objects.list_pods(namespace, {}) or (), workloads=owners)
     slices = list_slices(objects, service)
     if slices is None:
-        return replace(backend, pods=pods)
+        return backend
     known = pods if selector else objects.list_pods(namespace, {})
     endpoints = dict.fromkeys(each for item in slices for each in _parse_slice(backend, item, known or ()))
-    return replace(backend, pods=pods, endpoints=list(endpoints))
+    return replace(backend, endpoints=list(endpoints))
 
 
 def list_slices(objects: Objects, service: Manifest) -> Sequence[Manifest] | None:

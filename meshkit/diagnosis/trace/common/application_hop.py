@@ -1,0 +1,108 @@
+"""Decide why requests don't reach the application, for all three kinds of paths.
+
+Every path ends in the same way: a Service selects pods, one of them is ready, and a program in it listens on the
+target port. Each tracer puts what it has read about this hop into a ``Destination``, whose properties detect the
+faults. The tracer only adds its own code and words, because the fix depends on who forwards the request: kube-proxy,
+a sidecar or an exposure's proxy.
+
+A detection is false while its data is unknown. Whether a response is the application's own is no part of this module,
+because each tracer has other evidence for that: Envoy's counters, the proxies' error header, or a port forward.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from meshkit.base.kubernetes import Manifest, get_containers, get_value, is_ready
+
+ANY_IPV4 = "0.0.0.0"  # noqa: S104 - an address that other programs listen on
+ANY_IPV6 = frozenset({"::", "0:0:0:0:0:0:0:0"})
+"""A listener on all IPv6 addresses usually accepts IPv4 too."""
+
+
+@dataclass(frozen=True)
+class Destination:
+    """What a tracer has read about the Service at the end of a path, or about the sockets of one of its pods."""
+
+    selector: Mapping[str, str] = field(default_factory=dict)
+    target_port: int | str | None = None
+    pods: Sequence[Manifest] | None = None
+    """The pods that the selector matches, or None if they are unknown."""
+    address: str = ""
+    port: int = 0
+    """The address and the port in the pod to which requests go."""
+    listeners: Collection[tuple[str, int]] | None = None
+    """The addresses and ports on which that pod listens, or None if they are unknown."""
+
+    @property
+    def selects_no_pod(self) -> bool:
+        """Whether the Service has a selector, but no pod with these labels exists."""
+        return bool(self.selector) and self.pods is not None and not self.pods
+
+    def select_workloads(self, workloads: Iterable[Manifest]) -> list[Manifest]:
+        """Return the workloads whose pods the selector would match. Without one, the selector itself is wrong."""
+        return [
+            each
+            for each in workloads
+            if self.selector.items() <= (get_value(each, "spec.template.metadata.labels") or {}).items()
+        ]
+
+    @property
+    def lacks_named_port(self) -> bool:
+        """Whether the target port is a name that none of the pods has."""
+        if not self.pods or not isinstance(self.target_port, str):
+            return False
+        return not any(find_port(pod, self.target_port) for pod in self.pods)
+
+    @property
+    def has_only_unready_pods(self) -> bool:
+        """Whether the Service has pods, but all of them are terminating or not ready."""
+        if not self.pods:
+            return False
+        return not any(is_ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in self.pods)
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether the pod accepts connections to the address and the port."""
+        return self.port in self.reachable_ports
+
+    @property
+    def is_refusing(self) -> bool:
+        """Whether the pod's sockets are known, and none of them accepts these connections."""
+        return self.listeners is not None and not self.is_listening
+
+    @property
+    def listens_at_other_address(self) -> bool:
+        """Whether the pod listens on the port, but only at other addresses, such as loopback."""
+        return self.is_refusing and bool(self.bound_addresses)
+
+    @property
+    def has_closed_port(self) -> bool:
+        """Whether the pod listens on the port at no address. It may listen on other ``ports``."""
+        return self.is_refusing and not self.bound_addresses
+
+    @property
+    def bound_addresses(self) -> list[str]:
+        """The addresses at which the pod listens on the port."""
+        return sorted(address for address, port in self.listeners or () if port == self.port)
+
+    @property
+    def ports(self) -> list[int]:
+        """The ports on which the pod listens at any address."""
+        return sorted({port for _, port in self.listeners or ()})
+
+    @property
+    def reachable_ports(self) -> list[int]:
+        """The ports on which the pod accepts connections to the address."""
+        accepting = {self.address, *ANY_IPV6}
+        if ":" not in self.address:
+            accepting.add(ANY_IPV4)
+        return sorted({port for address, port in self.listeners or () if address in accepting})
+
+
+def find_port(pod: Manifest, name: str, protocol: str = "TCP") -> int | None:
+    """Return the number of a pod's named port."""
+    ports = (port for container in get_containers(pod) for port in container.get("ports") or ())
+    named = (port for port in ports if (port.get("name"), port.get("protocol", "TCP")) == (name, protocol))
+    return next((port["containerPort"] for port in named), None)
