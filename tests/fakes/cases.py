@@ -36,7 +36,14 @@ class Case:
         assert found.cause.text
 
 
-DEAD = Pod("backend", "shop", "10.42.0.5", ready=False, not_ready_reasons=("envoy: CrashLoopBackOff",))
+DEAD = Pod(
+    "backend",
+    "shop",
+    "10.42.0.5",
+    ready=False,
+    not_ready_reasons=("envoy: CrashLoopBackOff",),
+    unready_containers=("envoy",),
+)
 SUBSET = ChainTarget("backend", "v2", "aks", filter='Service.Meta.version == "v2"', passing=0)
 HEAVY = Measurement("timeout_connect", sent=40, failed=5, resent=20)
 NO_REPLY = {"ended": "timeout", "status": 0, "head": "", "took_s": 3.0}

@@ -34,9 +34,12 @@ class DataSource(NamedTuple):
 
     name: str
     datacenter: str = ""
+    part: str = ""
+    """The words after the name that tell several sources of one kind apart."""
 
     def __str__(self) -> str:
-        return f"{self.datacenter}: {self.name}" if self.datacenter else self.name
+        title = f"{self.name} {self.part}" if self.part else self.name
+        return f"{self.datacenter}: {title}" if self.datacenter else title
 
 
 def describe_errors(errors: Mapping[DataSource, MeshkitError]) -> tuple[tuple[str, str], ...]:
@@ -55,6 +58,7 @@ class Pod:
     ready: bool
     not_ready_reasons: tuple[str, ...] = ()
     containers: tuple[str, ...] = ()
+    unready_containers: tuple[str, ...] = ()
     listening: frozenset[tuple[str, int]] | None = None
     lost_node: LostNode | None = None
     manifest: Manifest = field(default_factory=dict, compare=False, repr=False)
@@ -77,9 +81,10 @@ def parse_pod(found: Manifest) -> Pod:
     """Return the fields of a pod that a trace needs."""
     scheduled = get_condition(found, "PodScheduled")
     node = get_lost_node(found)
+    unready = [] if node else list(find_unready_containers(found))
     reasons = (
         *([f"not scheduled: {scheduled.get('message', '')}"] if scheduled.get("status") == "False" else ()),
-        *(f"{container}: {reason}" for container, reason in find_unready_containers(found)),
+        *(f"{container}: {reason}" for container, reason in unready),
     )
     return Pod(
         name=str(found["metadata"]["name"]),
@@ -88,6 +93,7 @@ def parse_pod(found: Manifest) -> Pod:
         ready=is_ready(found) and not found["metadata"].get("deletionTimestamp"),
         not_ready_reasons=(f"{node} doesn't respond",) if node else reasons,
         containers=envoy_admin.list_containers(found),
+        unready_containers=tuple(container for container, _ in unready),
         lost_node=node,
         manifest=found,
     )

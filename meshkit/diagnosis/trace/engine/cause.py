@@ -81,7 +81,7 @@ class Finding:
     fix: str
     severity: Severity
     subject: str = ""
-    """The server that the fix tells the user to examine. Only paths without a federation name it."""
+    """The server, the pod or the Service that the fix tells the user to examine, if a later step must know that."""
 
 
 @dataclass(frozen=True)
@@ -127,6 +127,8 @@ class Cause(Generic[E]):
     """Whether this finding is the reason for the selected one, and replaces it as the trace's cause."""
     is_about_callers: bool = False
     """Whether the finding shows that real calls fail, which a successful test request doesn't refute."""
+    examines: str = ""
+    """The placeholder in ``fix`` that names the finding's subject. It doesn't apply to a problem's own fix."""
 
 
 class Options(TypedDict, Generic[E], total=False):
@@ -137,6 +139,7 @@ class Options(TypedDict, Generic[E], total=False):
     explained_by: Relation[E]
     leads_to: Relation[E]
     is_about_callers: bool
+    examines: str
 
 
 class Causes(list[Cause[E]]):

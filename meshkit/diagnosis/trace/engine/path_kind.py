@@ -41,7 +41,9 @@ class PathKind(Generic[E]):
         for problem in cause.detect(evidence):
             hop = problem.hop or cause.hop
             location = self.locate(evidence, hop, problem)
-            fix = fill_placeholders(problem.fix or cause.fix, {**location.names, **problem.names})
+            names = {**location.names, **problem.names}
+            fix = fill_placeholders(problem.fix or cause.fix, names)
+            examined = "" if problem.fix else names.get(cause.examines, "")
             yield Finding(
                 code=cause.code,
                 hop=hop,
@@ -50,7 +52,7 @@ class PathKind(Generic[E]):
                 text=problem.text,
                 fix=invocation.complete_hint(fix),
                 severity=problem.severity or cause.severity,
-                subject=problem.subject,
+                subject=problem.subject or examined,
             )
 
     def find(self, evidence: E, known: Iterable[Finding] = ()) -> list[Finding]:

@@ -64,11 +64,16 @@ class Diagnosis:
     """The outages that scheduled probes recently recorded on the path."""
     services: tuple[PathService, ...] = ()
     """The Services that a path without a federation leads through, in order."""
-    log_source: str = "the proxy"
-    """The proxy or the pod whose log has the ``log_lines``."""
+    log_pod: str = ""
+    """The pod whose log has the ``log_lines``, or an empty string if they are from a proxy."""
     watch: tuple[str, ...] = ()
     """The totals and the events of the whole watch."""
     limit: str = ""
     """What a trace without a failure leaves open."""
     has_failing_callers: bool = False
     """Whether so many real requests fail that a working test request doesn't change the verdict."""
+
+    @property
+    def log_source(self) -> str:
+        """The proxy or the pod whose log has the ``log_lines``."""
+        return f"pod {self.log_pod}" if self.log_pod else "the proxy"

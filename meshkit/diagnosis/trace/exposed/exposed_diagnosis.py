@@ -101,9 +101,9 @@ def _describe_requests(evidence: ExposedEvidence, cause: Finding | None) -> tupl
 
 
 def _describe_limit(evidence: ExposedEvidence) -> str:
-    if _get_tested(evidence) == "application" and any(each.name.startswith(NETWORK) for each in evidence.unavailable):
+    if _get_tested(evidence) == "application" and evidence.lacks(NETWORK):
         return "the application answers, but the network could not be tested for packet loss"
-    if _get_tested(evidence) == "application" and any(each.name.startswith(HOP_TESTS) for each in evidence.unavailable):
+    if _get_tested(evidence) == "application" and evidence.lacks(HOP_TESTS):
         return "the application answers, but some replicas could not be tested"
     return ""
 

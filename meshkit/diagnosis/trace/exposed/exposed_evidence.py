@@ -254,7 +254,11 @@ class ExposedEvidence:
     @property
     def is_unanswered(self) -> bool:
         """Whether a proxy was asked to send the test request, and reported no result."""
-        return any(each.name.startswith(REQUEST) for each in self.unavailable)
+        return self.lacks(REQUEST)
+
+    def lacks(self, source: str) -> bool:
+        """Return whether a data source with this name is unavailable."""
+        return any(each.name == source for each in self.unavailable)
 
     @property
     def is_accepting(self) -> bool:

@@ -80,8 +80,8 @@ def join(near: Diagnosis, far: Diagnosis, handover: Handover) -> Diagnosis:
         tag=near.tag,
         via=near.via,
         watch=near.watch,
-        log_lines=() if PROXY in near.log_source else near.log_lines,
-        log_source=near.log_source,
+        log_lines=() if near.log_pod.startswith(PROXY) else near.log_lines,
+        log_pod=near.log_pod,
         services=near.services,
     )
 

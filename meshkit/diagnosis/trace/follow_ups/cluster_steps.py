@@ -10,7 +10,7 @@ NetworkPolicy, a DNS server or kube-proxy. NetworkPolicies get the same evaluati
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import timedelta
 from itertools import product
 from time import monotonic
@@ -55,12 +55,12 @@ def quote_problem(  # noqa: PLR0913 - the filters, and a fix for each result
     subject: str = "",
     *,
     skipped: Collection[str] = (),
-    fix: str = "",
+    fixes: Mapping[str, str] | None = None,
     otherwise: str = "",
 ) -> Conclusion | None:
     """Return the latest recent error that matches the pattern ``subject``, except in ``skipped`` containers.
 
-    ``fix`` applies only if there is such an error, and ``otherwise`` if the logs are empty.
+    ``fixes`` has the fix for each pattern in that error. ``otherwise`` applies if the logs are empty.
     """
     found = []
     has_log = False
@@ -72,7 +72,9 @@ def quote_problem(  # noqa: PLR0913 - the filters, and a fix for each result
             found += [(line, get_name(pod)) for line in lines[-1:]]
     if found:
         line, name = max(found)  # each line starts with its time
-        return Conclusion(f"pod {name} logged: {clean_line(line.partition(' ')[2])}", fix)
+        error = line.partition(" ")[2]
+        fix = next((fix for pattern, fix in (fixes or {}).items() if re.search(pattern, error)), "")
+        return Conclusion(f"pod {name} logged: {clean_line(error)}", fix)
     if not pods:
         return None
     *first, last = map(get_name, pods[:MAX_EXAMINED_PODS])

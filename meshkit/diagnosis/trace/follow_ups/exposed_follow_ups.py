@@ -79,7 +79,7 @@ class Subject:
         if self.finding.hop != "service":
             return self.proxies
         application = self.evidence.application
-        named = [pod for pod in application.pods if f" {get_name(pod)} " in self.finding.fix]
+        named = [pod for pod in application.pods if get_name(pod) == self.finding.subject]
         return named or application.find_pods(self.evidence.affected) or list(application.pods)
 
     @property
@@ -379,7 +379,7 @@ def _quote_application(subject: Subject) -> Conclusion | None:
     if subject.finding.hop != "service":
         return None
     fix = f"list the failed and slow requests: meshkit traffic {subject.evidence.path.exposure.full_name} --requests"
-    is_about_log = " logs " in subject.finding.fix
+    is_about_log = bool(subject.finding.subject)  # only the fixes that read the application's log have one
     return cluster_steps.quote_problem(subject.kube, subject.pods, otherwise=fix if is_about_log else "")
 
 

@@ -257,7 +257,7 @@ def quote_error(pattern: str, subject: Subject) -> Conclusion | None:
     """Return the servers' latest error that matches a pattern, with the command that shows its context."""
     command = f"{kubectl(subject.side.context, subject.side.namespace)} {SERVER_LOGS}"
     fix = f"correct the error that the server has logged. Read the whole log: {command}"
-    return cluster_steps.quote_problem(subject.kube, subject.list_servers(), pattern, fix=fix)
+    return cluster_steps.quote_problem(subject.kube, subject.list_servers(), pattern, fixes={pattern: fix})
 
 
 def explain_replication(subject: Subject) -> Conclusion | None:
@@ -370,11 +370,10 @@ def explain_xds_policies(subject: Subject) -> Conclusion | None:
 
 def explain_xds_log(subject: Subject) -> Conclusion | None:
     """Return the last error of the Envoy's stream. The error is out of date if the Envoy has connected again."""
-    found = cluster_steps.quote_problem(subject.kube, subject.pods, "config stream|xDS|ACL|consul-dataplane")
-    if not found or not _is_disconnected(subject):
-        return found
-    fixes = (fix for pattern, fix in STREAM_ERRORS.items() if re.search(pattern, found.text))
-    return Conclusion(found.text, next(fixes, ""))
+    fixes = STREAM_ERRORS if _is_disconnected(subject) else None
+    return cluster_steps.quote_problem(
+        subject.kube, subject.pods, "config stream|xDS|ACL|consul-dataplane", fixes=fixes
+    )
 
 
 def explain_xds_connections(subject: Subject) -> Conclusion | None:

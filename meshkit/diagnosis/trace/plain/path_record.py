@@ -80,8 +80,8 @@ class PathRecord:
     registry_only: str = ""
     departed: Sequence[str] = ()
     """Destination pods that terminated during the trace."""
-    exited: Mapping[str, str] = field(default_factory=dict)
-    """Destination pods whose application exited during the trace, each with a description of the exit."""
+    exited: Mapping[str, Exit] = field(default_factory=dict)
+    """Destination pods whose application exited during the trace."""
 
     request: Request | None = None
     """The traced request, once its scheme is known."""
@@ -95,7 +95,8 @@ class PathRecord:
     origins: dict[Origin, Sequence[Attempt | Lookup]] = field(default_factory=dict)
     name_servers: dict[NameServer, Sequence[Lookup]] = field(default_factory=dict)
     log_lines: Sequence[str] = ()
-    log_source: str = "the proxy"
+    log_pod: str = ""
+    """The pod that has logged these lines, or an empty string if they are from the proxy on the path."""
     proxy_errors: Sequence[str] = ()
     """The errors that the proxy recently logged, without the details of the requests."""
     upstream: Upstream | None = None
@@ -190,6 +191,17 @@ def summarize(results: Sequence[object]) -> str:
 def summarize_counts(counts: Counter[str]) -> str:
     """Return each result with its share of all results."""
     return ", ".join(f"{text} ({count} of {counts.total()})" for text, count in counts.items())
+
+
+class Exit(NamedTuple):
+    """How the container of a destination's application has exited during a trace."""
+
+    container: str
+    code: int
+    reason: str | None
+
+    def __str__(self) -> str:
+        return f"container {self.container} exited with code {self.code} ({self.reason})"
 
 
 class Throttling(NamedTuple):

@@ -67,7 +67,7 @@ def diagnose(e: PlainEvidence) -> Diagnosis:
         log_lines=tuple(e.log_lines),
         recent_changes=tuple(e.changes),
         services=tuple(e.services),
-        log_source=e.log_source,
+        log_pod=e.log_pod,
         watch=tuple(e.watch.describe()) if e.watch else (),
         limit=_describe_limit(e) if verdict == "healthy" else "",
     )

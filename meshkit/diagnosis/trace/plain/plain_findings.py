@@ -76,7 +76,7 @@ def _explain_import(e: PlainEvidence, finding: Finding) -> Iterator[Conclusion]:
         return
     if finding.hop == "ingress policy":
         yield Conclusion("", ADMIT)
-    elif backend.namespace == SHARED_NAMESPACE and backend.name in finding.fix:
+    elif backend.namespace == SHARED_NAMESPACE and finding.subject == backend.name:
         yield Conclusion("", "check the ports and the problems of the exported Service: meshkit expose list")
 
 

@@ -180,7 +180,7 @@ def test_cause_of_ejection_takes_precedence() -> None:
 
 
 def test_failed_application_container_is_not_a_failed_sidecar() -> None:
-    ailing = replace(DEAD, not_ready_reasons=("metrics: CrashLoopBackOff",))
+    ailing = replace(DEAD, not_ready_reasons=("metrics: CrashLoopBackOff",), unready_containers=("metrics",))
 
     assert "sidecar_down" not in codes(
         diagnose(seen.closed(seen.with_destination(healthy(), pod=ailing, sidecar=None)))

@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.common.container_readings import Sockets, parse_soc
 from meshkit.diagnosis.trace.engine.cause import render_page
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
-from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import describe_exit
+from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_exit
 from meshkit.diagnosis.trace.plain.path_record import Inside, Variation
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
@@ -223,6 +223,7 @@ def test_exit_of_application_explains_missing_listener():
     found = judge(replace(DROPPED, error=REFUSED), inside=DEAF, exited={"web": "container main exited"})
     assert found.cause.code == "destination_terminated"
     assert judge(replace(GOOD, status=500), exited={"web": "container main exited"}).cause.code == "response_error"
+    assert "memory limit" in found.cause.fix
 
 
 def test_only_new_exit_of_serving_container_counts():
@@ -230,9 +231,9 @@ def test_only_new_exit_of_serving_container_counts():
         ended = {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}
         return POD | {"status": {"containerStatuses": [{"name": name, state: ended}]}}
 
-    assert describe_exit(POD, create_pod("main", "state"), 80) == "container main exited with code 137 (OOMKilled)"
-    assert not describe_exit(create_pod("main", "state"), create_pod("main", "lastState"), 80)
-    assert not describe_exit(POD, create_pod("logs", "state"), 80)
+    assert str(find_exit(POD, create_pod("main", "state"), 80)) == "container main exited with code 137 (OOMKilled)"
+    assert not find_exit(create_pod("main", "state"), create_pod("main", "lastState"), 80)
+    assert not find_exit(POD, create_pod("logs", "state"), 80)
 
 
 @pytest.mark.parametrize(("failed", "verdict"), [(1, "degraded"), (30, "broken")])

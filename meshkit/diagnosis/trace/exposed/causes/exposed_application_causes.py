@@ -249,6 +249,7 @@ def _detect_protocol(evidence: ExposedEvidence) -> Problems:
     symptom="requests get HTTP status 503, because the application crashes or expects another protocol, such as TLS",
     evidence="the destination's proxy reports that the connection ended before the response",
     fix=READ_LOGS,
+    examines="application",
 )
 def _detect_closed(evidence: ExposedEvidence) -> Problems:
     if _is_reset(evidence, "connection_termination"):
@@ -265,6 +266,7 @@ def _detect_closed(evidence: ExposedEvidence) -> Problems:
     evidence="the request times out, although the proxies reach each other and the application accepts connections",
     fix=READ_LOGS,
     severity="suspected",
+    examines="application",
 )
 def _detect_slow(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
@@ -283,6 +285,7 @@ def _detect_slow(evidence: ExposedEvidence) -> Problems:
     symptom="requests get an HTTP status of 500 or more",
     evidence="the response comes from the application, and not from a proxy",
     fix=READ_LOGS,
+    examines="application",
 )
 def _detect_errors(evidence: ExposedEvidence) -> Problems:
     answer = evidence.answer
@@ -341,6 +344,7 @@ def _is_elsewhere(_: ExposedEvidence, delay: Finding, other: Finding) -> bool:
     fix=f"find the slow step within the application. Start with its log: {APPLICATION_LOGS}",
     severity="warning",
     explained_by=_is_elsewhere,
+    examines="application",
 )
 def _detect_slow_phase(evidence: ExposedEvidence) -> Problems:
     answer = evidence.repeated or evidence.answer

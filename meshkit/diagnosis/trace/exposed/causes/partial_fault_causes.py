@@ -347,7 +347,7 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     )
     if traits and traits[0].value in map(get_name, evidence.application.pods):
         fix = f"repair or delete the pod. First read its log: {APPLICATION_LOGS}"
-        return Problem(text, hop=hop, fix=fix, names={"application": traits[0].value})
+        return Problem(text, hop=hop, fix=fix, names={"application": traits[0].value}, subject=traits[0].value)
     if is_undelivered:
         return Problem(text, hop=STAGE_HOPS[recorded_requests.SERVING_PROXY], fix=CHECK_NETWORK)
     is_placed = evidence.answer or stage in (recorded_requests.CALLER, recorded_requests.APPLICATION)

@@ -184,15 +184,15 @@ def add_results(
 
     def update(each: ExposedEvidence) -> ExposedEvidence:
         if (key := get_key(each.path)) in errors:
-            return add_error(each, f"{name} ({key})", errors[key])
+            return add_error(each, name, errors[key], part=f"({key})")
         return store(each, results[key]) if key in results else each
 
     return list(map(update, found))
 
 
-def add_error(evidence: ExposedEvidence, name: str, error: MeshkitError) -> ExposedEvidence:
+def add_error(evidence: ExposedEvidence, name: str, error: MeshkitError, *, part: str = "") -> ExposedEvidence:
     """Return the evidence with another unavailable data source."""
-    return replace(evidence, unavailable={**evidence.unavailable, DataSource(name): error})
+    return replace(evidence, unavailable={**evidence.unavailable, DataSource(name, part=part): error})
 
 
 RECORD_PERIOD_S = 60.0
@@ -219,7 +219,7 @@ def _add_record(evidence: ExposedEvidence, record: Record) -> ExposedEvidence:
     expected = {str(side.place) for side, _ in evidence.sides}
     expected |= {f"{side.place}/{pod}" for side, _ in evidence.sides for pod in side.serving}
     errors = {
-        DataSource(f"{RECORD} of {name}"): error for name, error in record.unavailable.items() if name in expected
+        DataSource(RECORD, part=f"of {name}"): error for name, error in record.unavailable.items() if name in expected
     }
     recorded = requests if requests or not errors else None
     return replace(evidence, recorded=recorded, unavailable={**evidence.unavailable, **errors})

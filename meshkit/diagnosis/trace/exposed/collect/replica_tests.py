@@ -79,7 +79,7 @@ def run(context: Context, evidence: ExposedEvidence) -> tuple[list[Leg], Errors]
         public = _read_public_addresses(context, evidence) if evidence.path.crosses else {}
     except MeshkitError as error:
         public = {}
-        errors[DataSource(f"{HOP_TESTS} to the gateways' public addresses")] = error
+        errors[DataSource(HOP_TESTS, part="to the gateways' public addresses")] = error
     tests = _Tests(context, evidence, public, errors)
     found = tests.run_round(USUAL, number=1)
     usable = connection_legs.keep_usable(found)
@@ -136,7 +136,7 @@ class _Tests:
             for pod in self._list_origins(role)
         }
         pages, failed = call_all(calls, STEP_S)
-        self.errors.update({DataSource(f"{HOP_TESTS} from pod {pod}"): error for (_, pod), error in failed.items()})
+        self.errors.update({DataSource(HOP_TESTS, part=f"from pod {pod}"): error for (_, pod), error in failed.items()})
         found = [pair for (role, pod), page in pages.items() for pair in self._parse(role, pod, page)]
         measured = (leg.rtt_s for leg, _ in found if leg.entry == Entry.LINK and leg.rtt_s)
         rtt_s = min(measured, default=self.evidence.rtt_s)

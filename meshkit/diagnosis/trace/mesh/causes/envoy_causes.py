@@ -90,7 +90,7 @@ def _detect_down(evidence: Evidence) -> Problems:
         if pod is None or entry is None or side.sidecar is not None:
             continue
         is_closed = pod.listening is not None and not any(port == entry.port for _, port in pod.listening)
-        has_failed = any(reason.partition(":")[0] in CONTAINERS for reason in pod.not_ready_reasons)
+        has_failed = any(name in CONTAINERS for name in pod.unready_containers)
         if is_closed or (has_failed and not pod.ready):
             why = "; ".join(pod.not_ready_reasons) or f"no process listens on port {entry.port}"
             yield Problem(f"no Envoy is running in pod {pod.name}: {why}", side.datacenter, hop)

@@ -112,6 +112,7 @@ def _detect_dns_pod_settings(e: PlainEvidence) -> Problems:
     symptom="the Service exists, but its name has no address",
     evidence="the DNS server responds without an address, and the Service has the type ExternalName",
     fix="correct the externalName: {kubectl} get service {service} -o yaml",
+    examines="service",
 )
 def _detect_dns_alias_dangling(e: PlainEvidence) -> Problems:
     if e.backend and (alias := e.backend.spec.get("externalName")) and e.failed_lookup and not _has_no_response(e):

@@ -14,6 +14,7 @@ from meshkit.base.kubernetes import Manifest, get_condition, get_containers, get
 from meshkit.clusters.pod_problems import get_container_statuses
 from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.shared_evidence import find_distinguishing
+from meshkit.diagnosis.trace.plain.path_record import Exit
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint
 from meshkit.diagnosis.trace.plain.pod.trace_messages import REFUSED, Attempt
@@ -126,15 +127,15 @@ def describe_state(pod: Manifest) -> str:
     return f"is {pod['status']['phase']}: {message}"
 
 
-def describe_exit(before: Manifest, after: Manifest, port: int) -> str:
-    """Return how the container that serves a port exited between two snapshots of its pod, or an empty string."""
+def find_exit(before: Manifest, after: Manifest, port: int) -> Exit | None:
+    """Return how the container that serves a port exited between two snapshots of its pod, or None."""
     name = find_server(before, port)["name"]
     old = _find_status(before, name)
     new = _find_status(after, name)
     ended = get_value(new, "state.terminated") or get_value(new, "lastState.terminated")
     if not ended or ended in (get_value(old, "state.terminated"), get_value(old, "lastState.terminated")):
-        return ""
-    return f"container {name} exited with code {ended['exitCode']} ({ended.get('reason')})"
+        return None
+    return Exit(name, ended["exitCode"], ended.get("reason"))
 
 
 def find_server(pod: Manifest, port: int) -> Manifest:

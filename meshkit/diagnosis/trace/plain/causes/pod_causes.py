@@ -69,7 +69,8 @@ def _detect_destination_terminated(e: PlainEvidence) -> Problems:
             yield Problem(text, fix="lengthen the pods' preStop delay and their terminationGracePeriodSeconds")
     elif e.exited and e.failure and (e.failure.error or e.may_not_connect):
         pod, how = next(iter(e.exited.items()))
-        advice = "raise the container's memory limit" if OUT_OF_MEMORY in how else "remove the reason for the exit"
+        is_out_of_memory = how.reason == OUT_OF_MEMORY
+        advice = "raise the container's memory limit" if is_out_of_memory else "remove the reason for the exit"
         fix = f"{advice}: {{kubectl}} describe pod {{pod}}"
         yield Problem(f"{e.describe_failures()}; in pod {pod}, {how}", fix=fix, names={"pod": pod})
 
@@ -117,7 +118,11 @@ def _explain_headless_port(e: PlainEvidence, endpoint: Endpoint, pod: Destinatio
 def _explain_closed_port(e: PlainEvidence, endpoint: Endpoint, pod: Destination) -> Problem:
     ports = ", ".join(map(str, pod.ports[:10])) or "none"
     found = _detect(endpoint, f"doesn't listen on port {endpoint.port}; its open {e.transport} ports are: {ports}")
-    return replace(found, fix=_exclude_workload(e, endpoint) or _correct_port(e, endpoint, pod))
+    if fix := _exclude_workload(e, endpoint):
+        return replace(found, fix=fix)
+    if e.backend and (fix := _correct_port(e, endpoint, pod)):
+        return replace(found, fix=fix, subject=e.backend.name)
+    return found
 
 
 def _exclude_workload(e: PlainEvidence, endpoint: Endpoint) -> str:
@@ -209,6 +214,7 @@ def _detect_endpoint_roles_differ(e: PlainEvidence) -> Problems:
     evidence="all direct requests to one endpoint fail, and all requests to another succeed",
     fix="repair or remove the endpoint: {kubectl} describe service {service}",
     severity="suspected",
+    examines="service",
 )
 def _detect_endpoint_failing(e: PlainEvidence) -> Problems:
     for endpoint, result in list(find_failing(e).items())[:3]:

@@ -47,6 +47,7 @@ def _detect_route(e: PlainEvidence, problem: str) -> Problems:
     evidence="the Service's status has no address",
     fix="correct what the Service's events report; without events, install a load balancer controller: "
     "{kubectl} describe service {service}",
+    examines="service",
 )
 def _detect_load_balancer_pending(e: PlainEvidence) -> Problems:
     if e.backend and e.backend.entrance == "load balancer" and not e.target.host:
@@ -60,6 +61,7 @@ def _detect_load_balancer_pending(e: PlainEvidence) -> Problems:
     evidence="neither the pod's nor its node's address is in loadBalancerSourceRanges",
     fix="add the address with which the source leaves its network to loadBalancerSourceRanges: "
     "{kubectl} get service {service} -o yaml",
+    examines="service",
 )
 def _detect_source_range_excludes(e: PlainEvidence) -> Problems:
     backend = e.first.backend
@@ -78,7 +80,8 @@ def _detect_source_range_excludes(e: PlainEvidence) -> Problems:
         text = f"{backend} allows {', '.join(ranges)}; the source has {', '.join(own) or 'a public address'}"
         wider = [*ranges, *map(format_range, own)]
         command = repairs.set_service_field(backend, "loadBalancerSourceRanges", wider)
-        yield Problem(text, fix=f"allow the source; its other nodes need ranges too: {command}" if own else "")
+        fix = f"allow the source; its other nodes need ranges too: {command}" if own else ""
+        yield Problem(text, fix=fix, subject=backend.name)
 
 
 @BALANCERS.add(
@@ -88,6 +91,7 @@ def _detect_source_range_excludes(e: PlainEvidence) -> Problems:
     evidence="the address belongs to a node, and all ready endpoints are on other nodes",
     fix="connect to a node with a pod, or set externalTrafficPolicy to Cluster: "
     "{kubectl} get service {service} -o yaml",
+    examines="service",
 )
 def _detect_entry_node_without_endpoint(e: PlainEvidence) -> Problems:
     if (backend := e.backend) and backend.spec.get("externalTrafficPolicy") == "Local" and e.may_not_connect:
@@ -95,7 +99,8 @@ def _detect_entry_node_without_endpoint(e: PlainEvidence) -> Problems:
         if e.is_remote and nodes and backend.entry_node not in ("", *nodes):
             text = f"connections arrive at node {backend.entry_node}; the endpoints are on {', '.join(nodes)}"
             command = repairs.set_service_field(backend, "externalTrafficPolicy", "Cluster")
-            yield Problem(text, fix=f"connect to a node with a pod, or let all nodes forward: {command}")
+            fix = f"connect to a node with a pod, or let all nodes forward: {command}"
+            yield Problem(text, fix=fix, subject=backend.name)
 
 
 @BALANCERS.add(

@@ -30,6 +30,7 @@ def _format(labels: Mapping[str, str]) -> str:
     symptom="connections time out or are refused",
     evidence="no port of the Service has this number and protocol",
     fix="connect to one of the Service's ports, or add the port: {kubectl} describe service {service}",
+    examines="service",
 )
 def _detect_service_port_unknown(e: PlainEvidence) -> Problems:
     if (backend := e.backend) and backend.lacks_port and not e.works and e.may_not_connect:
@@ -40,7 +41,7 @@ def _detect_service_port_unknown(e: PlainEvidence) -> Problems:
         elif e.target.scheme == "https" and [each["port"] for each in backend.spec.get("ports", ())] == [HTTP_PORT]:
             yield Problem(text, fix="use http://{host}, or add TLS to the server and its port to the Service")
         else:
-            yield Problem(text, fix=_add_port(backend))
+            yield Problem(text, fix=_add_port(backend), subject=backend.name)
 
 
 def _add_port(backend: Backend) -> str:
@@ -92,7 +93,9 @@ def _detect_service_selects_nothing(e: PlainEvidence) -> Problems:
         closest = difflib.get_close_matches(_format(selector), known, n=1, cutoff=0 if meant else 0.4)
         near = [f"pod {known[each]} has {each}" for each in closest]
         fix = f"select these pods: {repairs.set_service_field(backend, 'selector', meant)}" if meant else ""
-        yield Problem("; ".join((f"{backend} selects {_format(selector)}", *near)), fix=fix)
+        yield Problem(
+            "; ".join((f"{backend} selects {_format(selector)}", *near)), fix=fix, subject=backend.name if meant else ""
+        )
 
 
 def _correct_selector(backend: Backend) -> dict[str, str]:
@@ -117,6 +120,7 @@ def _correct_selector(backend: Backend) -> dict[str, str]:
     symptom="connections are refused, although the pods are ready",
     evidence="no container of the selected pods has a port with this name",
     fix="use the name or number of a container's port as targetPort: {kubectl} describe service {service}",
+    examines="service",
 )
 def _detect_service_target_port_unknown(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and backend.pods and backend.destination.lacks_named_port:
@@ -124,7 +128,7 @@ def _detect_service_target_port_unknown(e: PlainEvidence) -> Problems:
         ports = [port["containerPort"] for each in get_containers(pod) for port in each.get("ports") or ()]
         command = repairs.set_port_field(backend, "targetPort", ports[0]) if len(ports) == 1 else ""
         text = f"{backend} has targetPort {backend.destination.target_port}, and pod {get_name(pod)} has no such port"
-        yield Problem(text, fix=command and f"use the pod's only port: {command}")
+        yield Problem(text, fix=command and f"use the pod's only port: {command}", subject=backend.name)
 
 
 @CAUSES.add(
@@ -133,6 +137,7 @@ def _detect_service_target_port_unknown(e: PlainEvidence) -> Problems:
     symptom="connections are refused",
     evidence="no EndpointSlice of the Service has a ready address for the port",
     fix="add a selector, or an EndpointSlice with the same port name: {kubectl} describe service {service}",
+    examines="service",
 )
 def _detect_service_no_endpoints(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and not backend.spec.get("selector"):
@@ -145,6 +150,7 @@ def _detect_service_no_endpoints(e: PlainEvidence) -> Problems:
     symptom="connections time out from some nodes",
     evidence="all ready endpoints are on other nodes",
     fix="run a pod on each node, or set internalTrafficPolicy to Cluster: {kubectl} get service {service} -o yaml",
+    examines="service",
 )
 def _detect_service_local_only(e: PlainEvidence) -> Problems:
     backend = e.first.backend
@@ -154,7 +160,7 @@ def _detect_service_local_only(e: PlainEvidence) -> Problems:
         if is_elsewhere and e.may_not_connect and not e.is_remote:
             command = repairs.set_service_field(backend, "internalTrafficPolicy", "Cluster")
             fix = f"run a pod on each node, or use the pods of all nodes: {command}"
-            yield Problem(f"{backend} has no ready endpoint on node {node}", fix=fix)
+            yield Problem(f"{backend} has no ready endpoint on node {node}", fix=fix, subject=backend.name)
 
 
 @CAUSES.add(
@@ -164,6 +170,7 @@ def _detect_service_local_only(e: PlainEvidence) -> Problems:
     evidence="the Service has no selector, and direct connections to its endpoints fail too",
     fix="update the addresses, or trace the path to one of them: {kubectl} describe service {service}",
     severity="suspected",
+    examines="service",
 )
 def _detect_service_endpoint_dead(e: PlainEvidence) -> Problems:
     is_manual = e.backend and not e.backend.spec.get("selector") and not any(each.pod for each in e.direct)

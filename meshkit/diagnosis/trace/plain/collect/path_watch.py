@@ -19,12 +19,12 @@ from meshkit.base.events import Note
 from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import describe_exit
+from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_exit
 from meshkit.diagnosis.trace.plain.collect import service_backends
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
 from meshkit.diagnosis.trace.plain.collect.experiments import REPEAT_BYTES
 from meshkit.diagnosis.trace.plain.collect.source_access import Agent
-from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Departure, Phase, WatchLog
+from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Departure, Exit, Phase, WatchLog
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint
@@ -229,7 +229,7 @@ class EndpointWatcher:
         return [each for each in before.ready if each.pod and each.pod["metadata"]["uid"] in deleted]
 
 
-def find_ended(session: AnySession, backend: Backend | None) -> tuple[list[str], dict[str, str]]:
+def find_ended(session: AnySession, backend: Backend | None) -> tuple[list[str], dict[str, Exit]]:
     """Return the pods of an earlier snapshot that are now terminating or gone, and the exits in the others."""
     if not backend or not backend.spec.get("selector"):
         return [], {}
@@ -242,7 +242,7 @@ def find_ended(session: AnySession, backend: Backend | None) -> tuple[list[str],
     for before, port in [(each.pod, each.port) for each in backend.ready if each.pod]:
         if not (after := staying.get(before["metadata"]["uid"])):
             departed.append(get_name(before))
-        elif how := describe_exit(before, after, port):
+        elif how := find_exit(before, after, port):
             exited[get_name(before)] = how
     return departed, exited
 

@@ -88,7 +88,7 @@ def _add_log(evidence: PlainEvidence, objects: Objects, pod: Manifest, container
     """Quote the errors of a container. While it waits for its restart, Kubernetes returns the log of its last run."""
     if errors := [line for line in read_log(objects.kube, pod, container, LOG_S) if PROBLEM.search(line)]:
         evidence.log_lines = quote_lines(errors, evidence.options.headers)
-        evidence.log_source = f"pod {get_name(pod)}"
+        evidence.log_pod = get_name(pod)
 
 
 def _read_last_warning(objects: Objects, manifest: Manifest, kinds: Sequence[str]) -> Conclusions:

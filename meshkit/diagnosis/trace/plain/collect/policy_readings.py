@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_selected
@@ -48,7 +49,15 @@ CLUSTER_KINDS = (
 )
 """Kinds of policies that can override NetworkPolicies."""
 
-UNREADABLE = "unreadable "
+
+class OtherPolicy(NamedTuple):
+    """A policy of one of these kinds. ``name`` is None if the user can't list the kind."""
+
+    kind: str
+    name: str | None
+
+    def __str__(self) -> str:
+        return f"unreadable {self.kind}" if self.name is None else f"{self.kind}/{self.name}"
 
 
 def read_local(objects: Objects, pod: Manifest, backend: Backend, protocol: str = "TCP") -> Leg:
@@ -124,8 +133,8 @@ def _check(objects: Objects, flows: Sequence[Flow], direction: Direction) -> Pol
     check = _evaluate(objects, policies, flows, direction)
     if not (others := list(_find_other_policies(objects, own.pod, direction))):
         return check
-    text = f"{', '.join(others[:3])} may also apply; {check.text}"
-    if (check.verdict == "denied" or check.is_doubted) and all(each.startswith(UNREADABLE) for each in others):
+    text = f"{', '.join(map(str, others[:3]))} may also apply; {check.text}"
+    if (check.verdict == "denied" or check.is_doubted) and all(each.name is None for each in others):
         # Managed clusters define these kinds whether or not anything uses them.
         return replace(check, verdict="unknown", text=text, is_suspect=True, is_doubted=True)
     return PolicyCheck("unknown", text, is_suspect=check.verdict != "allowed")
@@ -178,13 +187,15 @@ def _add_workloads(objects: Objects, flow: Flow) -> Flow:
     return replace(flow, client=add(flow.client), server=add(flow.server))
 
 
-def _find_other_policies(objects: Objects, pod: Manifest, direction: Direction) -> Iterator[str]:
+def _find_other_policies(objects: Objects, pod: Manifest, direction: Direction) -> Iterator[OtherPolicy]:
     for kind in (*NAMESPACED_KINDS, *CLUSTER_KINDS):
         plural, _, group = kind.split(".", 2)
         found = objects.list_custom(kind, pod["metadata"]["namespace"] if kind in NAMESPACED_KINDS else "")
         if found is None:
-            yield f"{UNREADABLE}{plural}.{group}"
-        yield from (f"{plural}.{group}/{get_name(each)}" for each in found or () if _may_apply(each, pod, direction))
+            yield OtherPolicy(f"{plural}.{group}", None)
+        for each in found or ():
+            if _may_apply(each, pod, direction):
+                yield OtherPolicy(f"{plural}.{group}", get_name(each))
 
 
 def _may_apply(policy: Manifest, pod: Manifest, direction: Direction) -> bool:
