@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
 import socket
 import subprocess
 import sys
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -22,7 +22,7 @@ from meshkit.base.model.exposure import Place
 from meshkit.clusters.programs import pod_program, zip_archives
 from meshkit.clusters.programs.pod_program import PACKAGE
 from meshkit.diagnosis.capture import capture_container
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer
 from meshkit.diagnosis.trace.plain.collect import source_access
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -32,7 +32,6 @@ from meshkit.services.expose import proxy_objects
 SMALL = [
     capture_container.PROGRAM,
     proxy_objects.PROGRAM,
-    proxy_connections.PROGRAM,
     exposed_tracer.PROGRAM,
     source_access.PROGRAM,
     transfers.PROGRAM,
@@ -168,13 +167,17 @@ def test_pattern_never_matches_installed_package(change):
 
 @needs_linux("the program of a pod")
 def test_loader_passes_arguments_and_rest_of_stdin():
-    program = proxy_connections.PROGRAM
-    with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (listening, closed)]
-        stdin = program.archive + json.dumps(addresses).encode() + b"\n"
-        done = run_python(*adapt_command(program.create_loader_command("open"))[1:], input=stdin)
-    assert json.loads(done.stdout) == {addresses[0]: "open", addresses[1]: "Connection refused"}
+    program = source_access.PROGRAM
+    name = f"meshkit-test-{uuid.uuid4().hex}"
+    command = adapt_command(program.create_loader_command(name))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as heartbeats:
+        heartbeats.bind(f"\0{name}")
+        heartbeats.settimeout(120)
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            process.stdin.write(program.archive + b"[]\n")
+            process.stdin.flush()
+            assert heartbeats.recv(1)
+            assert process.stdout.readline() == b"[]\n"
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.engine.cause import render_page
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_exit
-from meshkit.diagnosis.trace.plain.path_record import Inside, Variation
+from meshkit.diagnosis.trace.plain.path_record import Exit, Inside, Variation
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
@@ -220,10 +220,11 @@ def test_reset_by_destination_pod_points_to_application():
 
 
 def test_exit_of_application_explains_missing_listener():
-    found = judge(replace(DROPPED, error=REFUSED), inside=DEAF, exited={"web": "container main exited"})
+    exited = {"web": Exit("main", 137, "OOMKilled")}
+    found = judge(replace(DROPPED, error=REFUSED), inside=DEAF, exited=exited)
     assert found.cause.code == "destination_terminated"
-    assert judge(replace(GOOD, status=500), exited={"web": "container main exited"}).cause.code == "response_error"
     assert "memory limit" in found.cause.fix
+    assert judge(replace(GOOD, status=500), exited=exited).cause.code == "response_error"
 
 
 def test_only_new_exit_of_serving_container_counts():
