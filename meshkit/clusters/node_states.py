@@ -220,7 +220,13 @@ def is_needed(pod: Manifest) -> bool:
     return not pod["metadata"].get("deletionTimestamp") or any(owner["kind"] == "StatefulSet" for owner in owners)
 
 
-def was_ready(pod: Manifest) -> bool:
+def count_ready(deployment: Manifest | None, pods: Iterable[Manifest]) -> int:
+    """Return a Deployment's ready replicas, without those of its pods that are on lost nodes."""
+    reported: int = get_value(deployment, "status.readyReplicas") or 0
+    return max(0, reported - sum(map(_was_ready, pods)))
+
+
+def _was_ready(pod: Manifest) -> bool:
     """Return whether Kubernetes still counts a pod on a lost node as ready."""
     return bool(get_value(pod, f"status.{MARK}WasReady")) and not pod["metadata"].get("deletionTimestamp")
 

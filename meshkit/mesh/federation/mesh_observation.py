@@ -31,7 +31,7 @@ from meshkit.base.model.federation_state import (
 )
 from meshkit.clusters.backends.client_protocols import Consul, Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import Call, call_all, call_each, call_together
-from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
+from meshkit.clusters.node_states import count_ready, get_lost_node, list_lost_nodes
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.consul import acl, config_entries, failover_entries, gateway_service
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
@@ -205,7 +205,7 @@ def _read_gateway(context: Context, kube: Kube, dc: Datacenter, pods: Sequence[M
     return GatewayState(
         address,
         port=dc.gateway_port,
-        ready=max(0, deployment.get("status", {}).get("readyReplicas", 0) - sum(map(was_ready, pods))),
+        ready=count_ready(deployment, pods),
         desired=deployment["spec"].get("replicas", 0),
         resolved=_resolve(context, address),
         exposed_at=gateway_service.find_public_address(service, context.resolve) if dc.gateway_internal else "",

@@ -19,7 +19,7 @@ from meshkit.base.model.federation_state import merge_lost_nodes
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.clusters.node_states import get_lost_node, list_lost_nodes, was_ready
+from meshkit.clusters.node_states import count_ready, get_lost_node, list_lost_nodes
 from meshkit.diagnosis.trace.common.container_readings import Sockets, parse_sockets
 from meshkit.diagnosis.trace.common.shared_evidence import Pod, parse_pod
 from meshkit.diagnosis.trace.mesh.collect.path_probes import MAX_INSTANCES
@@ -50,7 +50,6 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
     listed = kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR)
     pods = [pod for pod in listed if not pod["metadata"].get("deletionTimestamp")]  # these outlive their Envoy
     reachable = [parse_pod(pod) for pod in pods if not get_lost_node(pod)]
-    ready = deployment.get("status", {}).get("readyReplicas", 0) if deployment else 0
     services = {GATEWAY_SERVICE: public, GATEWAY: internal}
     address = mesh_components.read_gateway_address(kube, dc, public)
     return PathEnd(
@@ -60,7 +59,7 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
         dc.primary,
         skew_s=skew.total_seconds(),
         gateway_desired=deployment["spec"].get("replicas", 0) if deployment else 0,
-        gateway_ready=max(0, ready - sum(map(was_ready, pods))),
+        gateway_ready=count_ready(deployment, pods),
         gateway_pods=tuple(sorted(reachable, key=lambda found: not found.ready)),
         gateway_address=(address, dc.gateway_port) if address else None,
         gateway_service=_get_address(internal),
