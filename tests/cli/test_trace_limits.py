@@ -1,4 +1,4 @@
-"""Test trace and check with proxies that are at a limit."""
+"""Test trace and check with proxies that are too old or at a limit."""
 
 import json
 
@@ -43,3 +43,9 @@ def test_closed_connection_leads_to_gateway_at_its_limit(shop, monkeypatch, refu
     shop.answer(CLOSED, 200)
     assert shop.trace(code=1)[0] == "broken"
     assert fix in shop.cause["fix"]
+
+
+def test_proxies_before_oldest_version_leave_trace_without_verdict(shop):
+    shop.status = {"outcomes": None, "withdrawn": None}
+    assert shop.trace(code=1) == ("unknown", None)
+    assert "as in proxies before meshkit 0.4.0" in shop.run("trace aks/web eks/shop/api", 1).out

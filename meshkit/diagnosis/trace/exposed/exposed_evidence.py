@@ -91,7 +91,7 @@ class Proxies:
     @property
     def withdrawn(self) -> dict[str, str]:
         """Why pods leave the calls to their siblings."""
-        return {pod: reason for pod, page in self.pages.items() if (reason := page.get("withdrawn"))}
+        return {pod: reason for pod, page in self.pages.items() if (reason := page["withdrawn"])}
 
     def is_bypassed(self, pod: str) -> bool:
         """Return whether other pods get all new calls."""
@@ -179,13 +179,13 @@ class ExposedEvidence:
     @cached_property
     def fault(self) -> Fault | None:
         """The part at which the proxies' test connections fail, unless a missing NetworkPolicy rule explains that."""
-        reported = (page.get("name_failures", {}).get(self.path.key, "") for page in self.source.serving.values())
+        reported = (page["name_failures"].get(self.path.key, "") for page in self.source.serving.values())
         return None if any(each.startswith(NOT_ADMITTED) for each in reported) else locate(self.legs)
 
     @cached_property
     def outcomes(self) -> Outcomes:
         """The callers' recent requests, in those calling proxies that have failed or slow ones."""
-        found = [each for page in self.source.pages.values() if (each := page.get("outcomes", {}).get(self.path.key))]
+        found = [each for page in self.source.pages.values() if (each := page["outcomes"].get(self.path.key))]
         # A controller's polls fail at each start, and it reports lasting failures itself.
         if self.is_elsewhere or is_controller(self.path.exposure):
             found = []
@@ -202,7 +202,7 @@ class ExposedEvidence:
     def stalls(self) -> Counter[str]:
         """The recent connections without data by caller's address, unless other datacenters get the requests."""
         pages = () if self.is_elsewhere else self.source.pages.values()
-        return sum((Counter(page.get("stalls", {}).get(self.path.key, {})) for page in pages), Counter())
+        return sum((Counter(page["stalls"].get(self.path.key, {})) for page in pages), Counter())
 
     @property
     def request_count(self) -> float:
@@ -223,7 +223,7 @@ class ExposedEvidence:
     @property
     def avoided(self) -> list[AvoidedPod]:
         """The application's pods that one of the destination's proxies avoids."""
-        by_port = (page.get("avoided_pods", {}) for page in self.destination.serving.values())
+        by_port = (page["avoided_pods"] for page in self.destination.serving.values())
         return proxy_status.merge_avoided_pods(pod for each in by_port for pod in each.get(self.path.key, ()))
 
     @property

@@ -42,7 +42,7 @@ def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
     if evidence.connections and not (evidence.is_accepting and evidence.is_elsewhere):
         return {at: why for at, why in evidence.connections.items() if why != CONNECTED and not why.startswith(REFUSAL)}
     path = evidence.path
-    reasons = [each.get("failure", "") for each in evidence.reports]
+    reasons = [each["failure"] for each in evidence.reports]
     if evidence.answer and evidence.receivers == [path.server.datacenter]:
         words = {"Connection_refused": REFUSED, "connection_timeout": TIMED_OUT}
         reasons = [reason for word, reason in words.items() if _is_reset(evidence, word)]

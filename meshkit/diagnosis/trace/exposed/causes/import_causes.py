@@ -191,7 +191,7 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Problems:
 )
 def _detect_dead_import(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
-    reported = (page.get("name_failures", {}).get(path.key) for page in evidence.source.serving.values())
+    reported = (page["name_failures"].get(path.key) for page in evidence.source.serving.values())
     failure = next((each for each in reported if each), CONNECTED)
     if failure.startswith(NOT_ADMITTED):
         fix = "check the network between the nodes, or restore the proxies' NetworkPolicy: {restore}"

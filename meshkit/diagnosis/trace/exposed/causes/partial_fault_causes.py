@@ -76,7 +76,7 @@ def is_effect(evidence: ExposedEvidence, finding: Finding) -> bool:
 def _do_siblings_fail_too(evidence: ExposedEvidence) -> bool:
     """Return whether a calling proxy has withdrawn, although the requests of a ready one fail as well."""
     source = evidence.source
-    outcomes = (page.get("outcomes", {}).get(evidence.path.key) for page in source.serving.values())
+    outcomes = (page["outcomes"].get(evidence.path.key) for page in source.serving.values())
     return bool(source.withdrawn) and any(is_lossy(each["failed"], each["requests"]) for each in outcomes if each)
 
 
@@ -357,7 +357,7 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
 def _are_undelivered(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> bool:
     """Return whether requests waited because pods didn't confirm them. A kernel confirms even if its program hangs."""
     pages = evidence.destination.pages.values()
-    stalled = sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in pages)
+    stalled = sum(page["undelivered"].get(evidence.path.key, 0) for page in pages)
     waited = sum(each.outcome != recorded_requests.FAILED for each in bad)
     return waited >= MIN_STAGE_SHARE * len(bad) and stalled >= MIN_UNDELIVERED * add_weights(bad)
 

@@ -15,7 +15,7 @@ from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod import status_page
-from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, PROXY, UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, PROXY
 from meshkit.services.expose.proxy_namespaces import format_removal
 
 LIMITS = Causes[ExposedEvidence]("source sidecar")
@@ -32,7 +32,7 @@ def _detect_connection_limit(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     cluster = f"to.{path.key}.{path.server.datacenter}"
     for page in evidence.source.serving.values():
-        limit = page.get("limits", {}).get("connections")
+        limit = page["limits"].get("connections")
         if limit and (cluster in page["reached_limits"] or page["open"].get(cluster, 0) >= limit):
             unit = "connections" if path.port.protocol == "tcp" else "requests"
             yield Problem(
@@ -51,7 +51,7 @@ def _detect_connection_limit(evidence: ExposedEvidence) -> Problems:
 def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         for pod, page in side.pages.items():
-            if MEMORY in page.get("reached_limits", ()):
+            if MEMORY in page["reached_limits"]:
                 limit = page["limits"]["memory_bytes"]
                 yield Problem(
                     f"a proxy in {side.place} has refused connections or requests, because Envoy has used half of "
@@ -84,8 +84,8 @@ def _list_expired(side: Proxies) -> list[str]:
 
 
 def _is_through_mesh(evidence: ExposedEvidence) -> bool:
-    """Return whether a path needs a certificate and the proxies' Service. Within a namespace, only older proxies do."""
-    return evidence.path.caller != evidence.path.server or UNREACHABLE in evidence.states
+    """Return whether a path needs a certificate and the proxies' Service. Calls within a namespace need neither."""
+    return evidence.path.caller != evidence.path.server
 
 
 def _is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
@@ -369,5 +369,5 @@ def _detect_outdated(evidence: ExposedEvidence) -> Problems:
 )
 def _detect_failing_handshakes(evidence: ExposedEvidence) -> Problems:
     there = evidence.path.server.datacenter
-    if any(there in page.get("failing_handshakes", ()) for page in evidence.source.serving.values()):
+    if any(there in page["failing_handshakes"] for page in evidence.source.serving.values()):
         yield Problem(f"some handshakes of the proxies in {evidence.path.caller} with those in {there} keep failing")

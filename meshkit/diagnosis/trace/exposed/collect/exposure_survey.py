@@ -74,7 +74,7 @@ def _add_entrance_tests(evidence: ExposedEvidence) -> ExposedEvidence:
     legs = [
         replace(Leg.parse(Entry.CALLING_PROXY, series, origin=origin, target=target), round=age)
         for origin, page in side.pages.items()
-        for age, results in enumerate(reversed(page.get("entrance_tests", ())))
+        for age, results in enumerate(reversed(page["entrance_tests"]))
         for address, series in results.items()
         if (target := names.get(address.rpartition(":")[0]))
     ]
