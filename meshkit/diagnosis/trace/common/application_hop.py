@@ -3,7 +3,8 @@
 Every path ends in the same way: a Service selects pods, one of them is ready, and a program in it listens on the
 target port. Each tracer puts what it has read about this hop into a ``Destination``, whose properties detect the
 faults. The tracer only adds its own code and words, because the fix depends on who forwards the request: kube-proxy,
-a sidecar or an exposure's proxy.
+a sidecar or an exposure's proxy. If only some pods fail, a node, zone, image or revision that only they have often
+explains why.
 
 A detection is false while its data is unknown. Whether a response is the application's own is no part of this module,
 because each tracer has other evidence for that: Envoy's counters, the proxies' error header, or a port forward.
@@ -13,12 +14,21 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TypeVar
 
-from meshkit.base.kubernetes import Manifest, get_containers, get_value, is_ready
+from meshkit.base.kubernetes import Manifest, get_containers, get_labels, get_value, is_ready
 
 ANY_IPV4 = "0.0.0.0"  # noqa: S104 - an address that other programs listen on
 ANY_IPV6 = frozenset({"::", "0:0:0:0:0:0:0:0"})
 """A listener on all IPv6 addresses usually accepts IPv4 too."""
+
+TRAIT_LABELS = {
+    "topology.kubernetes.io/zone": "zone",
+    "pod-template-hash": "revision",
+    "controller-revision-hash": "revision",
+}
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -106,3 +116,25 @@ def find_port(pod: Manifest, name: str, protocol: str = "TCP") -> int | None:
     ports = (port for container in get_containers(pod) for port in container.get("ports") or ())
     named = (port for port in ports if (port.get("name"), port.get("protocol", "TCP")) == (name, protocol))
     return next((port["containerPort"] for port in named), None)
+
+
+def find_distinguishing(affected: Sequence[Collection[T]], others: Sequence[Collection[T]]) -> list[T]:
+    """Return the traits that all affected pods have, and none of the others. Without others, no trait stands out."""
+    if not affected or not others:
+        return []
+    shared = (trait for trait in affected[0] if all(trait in each for each in affected))
+    return [trait for trait in shared if not any(trait in each for each in others)]
+
+
+def describe_shared(failing: Sequence[Manifest], working: Sequence[Manifest]) -> str:
+    """Return the node, zone, image or revision of all failing pods that no working pod has, or an empty string."""
+    shared = find_distinguishing([*map(_list_traits, failing)], [*map(_list_traits, working)])
+    subject = "pods have" if len(failing) > 1 else "pod has"
+    return f"only the affected {subject} {' and '.join(sorted(shared))}" if shared else ""
+
+
+def _list_traits(pod: Manifest) -> set[str]:
+    traits = [("node", get_value(pod, "spec.nodeName"))]
+    traits += [("image", each.get("image")) for each in get_value(pod, "spec.containers") or ()]
+    traits += [(name, get_labels(pod).get(label)) for label, name in TRAIT_LABELS.items()]
+    return {f"{name} {value}" for name, value in traits if value}

@@ -1,18 +1,17 @@
 """Define the evidence that the tracers of sidecars and of exposures share: data sources and pods.
 
 A trace goes on if it can't read a data source, and lists that source with the reason. A ``Pod`` has the few fields
-that causes need, and keeps its manifest for follow-ups. If only some pods of a service fail, a node, zone, image or
-revision that only they have often explains why.
+that causes need, and keeps its manifest for follow-ups.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import Manifest, get_condition, get_labels, get_value, is_ready
+from meshkit.base.kubernetes import Manifest, get_condition, get_value, is_ready
 from meshkit.base.model.federation_state import LostNode
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.node_states import get_lost_node
@@ -22,8 +21,6 @@ from meshkit.mesh.consul import envoy_admin
 # The lowest HTTP status of client errors and of server errors.
 CLIENT_ERROR = 400
 SERVER_ERROR = 500
-
-T = TypeVar("T")
 
 
 class DataSource(NamedTuple):
@@ -97,32 +94,3 @@ def parse_pod(found: Manifest) -> Pod:
         lost_node=node,
         manifest=found,
     )
-
-
-TRAIT_LABELS = {
-    "topology.kubernetes.io/zone": "zone",
-    "pod-template-hash": "revision",
-    "controller-revision-hash": "revision",
-}
-
-
-def find_distinguishing(affected: Sequence[Collection[T]], others: Sequence[Collection[T]]) -> list[T]:
-    """Return the traits that all affected pods have, and none of the others. Without others, no trait stands out."""
-    if not affected or not others:
-        return []
-    shared = (trait for trait in affected[0] if all(trait in each for each in affected))
-    return [trait for trait in shared if not any(trait in each for each in others)]
-
-
-def describe_shared(failing: Sequence[Manifest], working: Sequence[Manifest]) -> str:
-    """Return the node, zone, image or revision of all failing pods that no working pod has, or an empty string."""
-    shared = find_distinguishing([*map(_list_traits, failing)], [*map(_list_traits, working)])
-    subject = "pods have" if len(failing) > 1 else "pod has"
-    return f"only the affected {subject} {' and '.join(sorted(shared))}" if shared else ""
-
-
-def _list_traits(pod: Manifest) -> set[str]:
-    traits = [("node", get_value(pod, "spec.nodeName"))]
-    traits += [("image", each.get("image")) for each in get_value(pod, "spec.containers") or ()]
-    traits += [(name, get_labels(pod).get(label)) for label, name in TRAIT_LABELS.items()]
-    return {f"{name} {value}" for name, value in traits if value}

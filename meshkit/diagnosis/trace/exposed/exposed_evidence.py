@@ -14,8 +14,9 @@ from meshkit.base.model.exposure import Place, is_controller
 from meshkit.base.model.federation_state import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, is_breaking
+from meshkit.diagnosis.trace.common.application_hop import describe_shared
 from meshkit.diagnosis.trace.common.consul_catalog import Instance
-from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, DataSource, Pod, describe_shared
+from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed.connection_legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath

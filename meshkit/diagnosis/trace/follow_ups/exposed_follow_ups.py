@@ -18,8 +18,8 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_ready, kubectl
 from meshkit.clusters.backends.client_protocols import Kube, Ref
-from meshkit.diagnosis.trace.common.application_hop import Destination
-from meshkit.diagnosis.trace.common.shared_evidence import describe_shared, list_manifests, list_pods, parse_pod
+from meshkit.diagnosis.trace.common.application_hop import Destination, describe_shared
+from meshkit.diagnosis.trace.common.shared_evidence import list_manifests, list_pods, parse_pod
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Finding, fill_placeholders
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed.causes.import_causes import REPAIR_ZONE

@@ -11,7 +11,8 @@ from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, k
 from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.pod_problems import read_events
-from meshkit.diagnosis.trace.common.shared_evidence import describe_shared, list_manifests, list_pods
+from meshkit.diagnosis.trace.common.application_hop import describe_shared
+from meshkit.diagnosis.trace.common.shared_evidence import list_manifests, list_pods
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.follow_ups import cluster_steps, sidecar_subject

@@ -12,8 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.base.kubernetes import Manifest, get_condition, get_containers, get_labels, get_value
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.common.application_hop import Destination
-from meshkit.diagnosis.trace.common.shared_evidence import find_distinguishing
+from meshkit.diagnosis.trace.common.application_hop import Destination, find_distinguishing
 from meshkit.diagnosis.trace.plain.path_record import Exit
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Endpoint
