@@ -75,8 +75,8 @@ def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypat
     lost = evidence.with_destination(evidence.closed(evidence.healthy()), sidecar=None, gateway=None)
     lost = replace(lost, measurements={}, unavailable=denied)
     blaming = replace(diagnose_sidecars(lost), verdict="broken", first_broken="destination sidecar")
-    monkeypatch.setattr(federated_traces.gather, "Trace", lambda *_, **__: lambda: lost)
-    monkeypatch.setattr(federated_traces.mesh_follow_ups, "conclude", lambda *_: blaming)
+    monkeypatch.setattr(federated_traces.sidecar_tracer, "Trace", lambda *_, **__: lambda: lost)
+    monkeypatch.setattr(federated_traces.sidecar_follow_ups, "conclude", lambda *_: blaming)
 
     error = shop.run("trace aks/mesh-probe-aks eks/mesh-probe-eks", code=1).err
 

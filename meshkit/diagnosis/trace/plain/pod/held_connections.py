@@ -48,7 +48,7 @@ def create_socket(address: str, kind: int = socket.SOCK_STREAM) -> socket.socket
 
 
 def describe(error: OSError | EOFError) -> str:
-    """Return a constant of ``messages``, or else the reason from OpenSSL or Linux."""
+    """Return a constant of ``trace_messages``, or else the reason from OpenSSL or Linux."""
     if isinstance(error, TimeoutError):
         return trace_messages.TIMEOUT
     if isinstance(error, EOFError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
