@@ -13,11 +13,12 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from fakes.federation import FakeFederation, officially
+from fakes import saved_federations
+from fakes.federation import FakeFederation
 from meshkit.base import redaction
 from meshkit.base.pod import log
 from meshkit.base.process import file_limit, invocation
-from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation import backup_archive
 from meshkit.mesh.pki import authority
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -57,6 +58,14 @@ def stable_examples() -> Iterator[None]:
         if settings().derandomize:
             patch.setattr(providers, "_get_local_constants", providers.Constants)
         yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def save_federations(tmp_path_factory):
+    """Create the federations of which tests get copies."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("MESHKIT_CONFIG_DIR", str(tmp_path_factory.mktemp("config")))
+        saved_federations.save(patch, tmp_path_factory.mktemp("federations"))
 
 
 @pytest.fixture
@@ -130,20 +139,13 @@ def world() -> FakeFederation:
 @pytest.fixture
 def mesh() -> FakeFederation:
     """Return a federation of two clusters, without the events of its installation."""
-    made = FakeFederation()
-    runner.run(made.context())
-    made.events.clear()
-    return made
+    return saved_federations.federate(FakeFederation())
 
 
 @pytest.fixture
 def official() -> FakeFederation:
     """Return a federation of two clusters with the official chart, without the events of its installation."""
-    made = FakeFederation(polls=0)
-    made.federation = officially(made.federation)
-    runner.run(made.context())
-    made.events.clear()
-    return made
+    return saved_federations.federate(FakeFederation(), "official")
 
 
 @pytest.fixture

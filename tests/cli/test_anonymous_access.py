@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from fakes.consul import FakeConsul
 from fakes.federation import described
 from fakes.proxies import FakeProxies
@@ -25,7 +26,7 @@ CODES = {
 
 @pytest.fixture
 def mesh(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return world
 
 

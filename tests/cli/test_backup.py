@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from fakes import read_only
+from fakes import read_only, saved_federations
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation, officially
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube
-from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup_creation import BACKUP, KEPT
 from meshkit.mesh.federation.rotation import gossip_rotation
 from meshkit.mesh.federation.state_directory import State
@@ -26,10 +26,9 @@ Meshkit = Callable[..., Any]
 
 
 @pytest.fixture
-def mesh(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
-    """Return a healthy federation. The encryption of its backups takes only a millisecond."""
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
-    runner.run(world.context())
+def mesh(world):
+    """Return a healthy federation."""
+    saved_federations.federate(world)
     return world
 
 
@@ -84,7 +83,6 @@ def test_restore_requires_confirmation(meshkit: Meshkit, file: str) -> None:
 def test_restore_warns_of_failing_requests_with_official_chart(
     meshkit: Meshkit, world: FakeFederation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse")
     world.federation = officially(world.federation)
     runner.run(world.context())

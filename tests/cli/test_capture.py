@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from diagnosis.capture.traffic import BACKEND, tls
+from fakes import saved_federations
 from fakes.captures import counts, packet
 from fakes.federation import FakeFederation
 from linux_only import needs_linux
@@ -21,7 +22,6 @@ from meshkit.base.events import Event, Progress, ignore
 from meshkit.cli import capture
 from meshkit.diagnosis.capture.capture_session import read_file
 from meshkit.diagnosis.capture.pcap_files import CaptureWriter
-from meshkit.mesh.federation import runner
 from report.captures import result as sample
 
 Meshkit = Callable[..., Any]
@@ -32,7 +32,7 @@ CANARY = b"canary-9a81"
 @pytest.fixture
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a federation with a connection through the gateway of aks. The original payload contained CANARY."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     world.events.clear()
     wire = tls(out=True, server_port=443)
     wire.send(90, "PA", CANARY)

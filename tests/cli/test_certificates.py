@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from fakes import envoy as pages
+from fakes import saved_federations
 from fakes.federation import FakeFederation
 from meshkit.mesh.consul.consul_names import GATEWAY_SELECTOR
-from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 SPIFFE = "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/aks/svc/web"
@@ -20,7 +20,7 @@ SPIFFE = "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/aks
 @pytest.fixture
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a federation whose Envoys have certificates until 2040."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     for cluster in world.clusters.values():
         for pod in cluster.every("Pod"):
             cluster.loopback.admin[pod["metadata"]["name"]] = pages.pages("proxy", spiffe=SPIFFE)

@@ -9,10 +9,9 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from fakes import read_only
+from fakes import read_only, saved_federations
 from fakes.federation import FakeFederation, described
 from fakes.kube import FakeCluster
-from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 
@@ -20,7 +19,7 @@ Meshkit = Callable[..., Any]
 @pytest.fixture
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a healthy federation."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     return world
 
 

@@ -14,7 +14,7 @@ from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases
 from meshkit import Fleet, Mesh
 from meshkit.cli.app import app
-from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation import runner
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 DEPLOY = "deploy backend --name api -n shop --context aks --set image.tag=1 --yes"
@@ -167,7 +167,6 @@ def test_commands_that_find_a_federation_accept_its_namespace(tree):
 
 @pytest.mark.parametrize("name", CHANGING)
 def test_dry_run_neither_writes_nor_locks_nor_asks(world, meshkit, monkeypatch, tmp_path, name):
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     monkeypatch.setattr("meshkit.api.demo.page_server.start", lambda *_: None)
     monkeypatch.chdir(tmp_path)
     if name.startswith("deploy"):

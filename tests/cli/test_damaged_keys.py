@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from meshkit.mesh.federation import backup_archive, runner
 from meshkit.mesh.federation.backup_creation import BACKUP, KEPT, create_backup
 from meshkit.mesh.federation.state_directory import State
@@ -17,10 +18,9 @@ PASSPHRASE = b"correct horse"
 
 
 @pytest.fixture
-def mesh(world, monkeypatch):
+def mesh(world):
     """Return a healthy federation whose CA key has no passphrase."""
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
-    runner.run(world.context())
+    saved_federations.federate(world)
     return world
 
 

@@ -6,12 +6,13 @@ from dataclasses import replace
 import pytest
 
 from cli.test_backup import lose_primary
+from fakes import saved_federations
 from fakes.federation import officially
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul import consul_names
-from meshkit.mesh.federation import backup_archive, mesh_manifests, runner, secret_reload, server_certificates
+from meshkit.mesh.federation import mesh_manifests, runner, secret_reload, server_certificates
 from meshkit.mesh.pki import certs
 
 YEAR_S = 365 * 86400
@@ -21,9 +22,8 @@ KEEPER = Ref("Deployment", consul_names.KEEPER, "consul")
 
 
 @pytest.fixture
-def mesh(world, monkeypatch):
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
-    runner.run(world.context())
+def mesh(world):
+    saved_federations.federate(world)
     return world
 
 

@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
-from fakes import dns
+from fakes import dns, saved_federations
 from fakes.federation import FakeFederation
-from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 
@@ -18,7 +17,7 @@ Meshkit = Callable[..., Any]
 @pytest.fixture(autouse=True)
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a federation with CoreDNS in both clusters."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     dns.install(world)
     return world
 

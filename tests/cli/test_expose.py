@@ -7,11 +7,11 @@ from itertools import count
 import pytest
 import yaml
 
+from fakes import saved_federations
 from fakes.faults import Killed, Killer
 from fakes.proxies import FakeProxies
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import NO_PODS, PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
@@ -19,7 +19,7 @@ EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 
 @pytest.fixture
 def fake(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeProxies(world)
 
 

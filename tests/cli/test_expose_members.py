@@ -10,6 +10,7 @@ import pytest
 from cli.test_expose import snapshot
 from cli.test_expose_options import READ_STATES
 from cli.test_trace_exposures import Shop
+from fakes import saved_federations
 from fakes.faults import Killed, Killer
 from fakes.federation import dump_for_release
 from fakes.members import create_stateful_set
@@ -17,7 +18,6 @@ from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
-from meshkit.mesh.federation import runner
 from meshkit.services.expose import exposer_permissions
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from released import COMMITS, extract
@@ -55,7 +55,7 @@ class Database(Shop):
 
 @pytest.fixture
 def db(world, meshkit, monkeypatch):
-    runner.run(world.context())
+    saved_federations.federate(world)
     made = Database(world, meshkit)
     made.put()
     monkeypatch.setattr(proxy_connections, "connect", made.connect)

@@ -11,7 +11,7 @@ from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import backup_archive, runner
+from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
@@ -24,7 +24,6 @@ WRITES = ("create", "apply", "patch", "delete")
 def fake(world, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse")
-    monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
     runner.run(world.context())
     return FakeProxies(world)
 

@@ -6,12 +6,12 @@ from functools import partial
 import pytest
 import yaml
 
+from fakes import saved_federations
 from fakes.federation import dump_for_release
 from fakes.proxies import FakeProxies
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.files import formats
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.state_files import FederationIdentity
 from meshkit.services.expose.pod.proxy_names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
 from released import COMMITS, extract
@@ -32,7 +32,7 @@ for text in sys.argv[1:]:
 
 @pytest.fixture
 def fake(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeProxies(world)
 
 

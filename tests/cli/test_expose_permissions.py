@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from fakes import saved_federations
 from fakes.federation import officially
 from fakes.proxies import FakeProxies
 from meshkit.mesh.federation import runner
@@ -17,7 +18,7 @@ EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 
 @pytest.fixture
 def federated(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     FakeProxies(world)
     return world
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from fakes import saved_federations
 from fakes.federation import FakeFederation
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.probe_targets import latency
 
 Meshkit = Callable[..., Any]
@@ -18,7 +18,7 @@ Meshkit = Callable[..., Any]
 @pytest.fixture(autouse=True)
 def mesh(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
     """Return a federation in which aks and eks are 70 ms apart."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     monkeypatch.setattr(latency, "measure_latencies", lambda _: {("aks", "eks"): 0.07})
     return world
 

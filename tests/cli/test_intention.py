@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from fakes import saved_federations
 from fakes.federation import FakeFederation
-from meshkit.mesh.federation import runner
 
 CONTEXTS = ("--context", "aks", "--context", "eks")
 
@@ -16,7 +16,7 @@ CONTEXTS = ("--context", "aks", "--context", "eks")
 @pytest.fixture
 def mesh(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
     """Return a healthy federation whose state directory is on another machine."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     held = world.state.secrets()
     assert held
     monkeypatch.setattr("fakes.federation._get_management_token", lambda _: held.tokens["bootstrap"].reveal())

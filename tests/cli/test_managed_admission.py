@@ -4,17 +4,17 @@ import json
 
 import pytest
 
+from fakes import saved_federations
 from fakes.exports import FakeExports
 from meshkit.base.pod.log import StatusError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.backends.kube_errors import create_status_error
-from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY
 
 
 @pytest.fixture
 def exports(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeExports(world)
 
 

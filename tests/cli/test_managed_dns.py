@@ -8,13 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from fakes import dns
+from fakes import dns, saved_federations
 from fakes.exports import FakeExports
 from fakes.loopback import FileContent
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.dns import dns_configuration, dns_forwarding, dns_zones
 from meshkit.services.exports import export_installation
 
@@ -66,7 +65,7 @@ def lookups(world, monkeypatch):
 
 @pytest.fixture
 def eks(world, lookups):
-    runner.run(world.context())
+    saved_federations.federate(world)
     dns.install(world)
     FakeExports(world)
     assert not lookups.times

@@ -8,6 +8,7 @@ import pytest
 import typer
 import yaml
 
+from fakes import saved_federations
 from fakes.federation import OFFICIAL
 from meshkit import Fleet
 from meshkit.base.errors import UnreachableError
@@ -243,7 +244,7 @@ def test_init_without_federation_prints_template(meshkit):
 
 @pytest.mark.usefixtures("kubeconfig")
 def test_init_prints_federation_of_another_machine(meshkit, world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     shutil.rmtree(world.state.path)
     assert yaml.safe_load(meshkit("init").out)["chart"] == "light"
 
@@ -289,7 +290,7 @@ def test_unknown_chart_gets_hint(meshkit, world, command, chart, hint):
 
 @pytest.mark.usefixtures("kubeconfig")
 def test_upgrade_accepts_only_the_name_of_the_installed_chart(meshkit, world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     upgrade = ("upgrade", "--consul-version", "2.1.2", "--dry-run")
 
     assert meshkit(*upgrade, "--chart", "light").code == 0

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from fakes.exports import FakeExports
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.programs import zip_archives
-from meshkit.mesh.federation import runner
 from meshkit.mesh.keeper.keeper_program import KEEPER, get_archive_name
 from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_program import AGENT
@@ -31,7 +31,7 @@ def run(meshkit):
 @pytest.fixture
 def aks(world, run):
     """Return a cluster with all four programs."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     exports = FakeExports(world)
     run("federate --service-exports")
     exports.export("eks")

@@ -5,12 +5,12 @@ from functools import partial
 
 import pytest
 
+from fakes import saved_federations
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases, FakeTraffic
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.routed_services import PODS_LABEL
-from meshkit.mesh.federation import runner
 from meshkit.services.expose.planning.exposure_objects import LAST_APPLIED
 
 EXPOSE = "expose eks/shop/backend --to aks/web"
@@ -30,7 +30,7 @@ TAKEOVERS = {
 
 @pytest.fixture
 def fake(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeProxies(world)
 
 

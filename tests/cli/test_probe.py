@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from fakes import saved_federations
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.probe_targets import mesh_runs, mesh_schedules
 from meshkit.mesh.federation.probe_targets.mesh_runs import MeshPlan
 from meshkit.probes.control import agent_runs, schedule_release, scheduled_results
@@ -70,7 +70,7 @@ class Probing:
 @pytest.fixture
 def probing(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> Probing:
     """Return a healthy federation whose probes are recorded."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     made = Probing()
     monkeypatch.setattr(mesh_runs, "resolve_probes", made.resolve)
     monkeypatch.setattr(agent_runs.PreparedRun, "run", made.run)

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet, MeshkitError
-from meshkit.mesh.federation import runner
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.bandwidth_report import Evidence, Latency, Limit, Measurement
 
@@ -48,7 +48,7 @@ def kubeconfig(world, monkeypatch, tmp_path):
 @pytest.fixture
 def runs(world, monkeypatch):
     """Federate the clusters, and replace the transfers. Return the intentions that exist during each direction."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     seen = []
 
     def run_tests(path, settings, _observe):

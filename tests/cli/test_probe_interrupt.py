@@ -10,8 +10,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from fakes import saved_federations
 from meshkit.api import plain_probes, probe_runs
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.probe_targets import mesh_runs
 from meshkit.probes.control import agent_runs
 from probes import responders
@@ -54,7 +54,7 @@ def check_report(code, out, err):
 
 @pytest.mark.usefixtures("ctrl_c")
 def test_run_in_federation_prints_results(meshkit, world, monkeypatch, port):
-    runner.run(world.context())
+    saved_federations.federate(world)
     monkeypatch.setattr(mesh_runs, "resolve_probes", lambda *_: plan(port, "aks"))
     result = meshkit("probe", "run", *ENDLESS)
     check_report(result.code, result.out, result.err)

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from fakes import saved_federations
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from fakes.workloads import Rollout
 from meshkit.base.errors import MeshkitError
-from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.state_directory import State
 
 Meshkit = Callable[..., Any]
@@ -22,7 +22,7 @@ Meshkit = Callable[..., Any]
 @pytest.fixture
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a healthy federation."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     return world
 
 

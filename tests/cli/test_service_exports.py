@@ -5,11 +5,11 @@ import json
 import pytest
 import yaml
 
+from fakes import saved_federations
 from fakes.exports import HTTP, FakeExports
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner
 from meshkit.services.exports import export_objects, export_removal
 from meshkit.services.exports.export_installation import GKE_IMPORTS
 from meshkit.services.expose import isolation_outcomes
@@ -28,7 +28,7 @@ def run(meshkit):
 
 @pytest.fixture
 def off(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeExports(world)
 
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from fakes.proxies import FakeProxies
 from meshkit import __version__
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod.proxy_names import PROXY, VERSION
 
 PROXIES = Ref("Deployment", PROXY, "web")
@@ -17,7 +17,7 @@ AGENT = Ref("Deployment", "mesh-probe", "consul")
 
 @pytest.fixture
 def proxies(world):
-    runner.run(world.context())
+    saved_federations.federate(world)
     return FakeProxies(world)
 
 

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from fakes import evidence as seen
+from fakes import saved_federations
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
 from meshkit.diagnosis.trace.common.consul_catalog import Rule
 from meshkit.diagnosis.trace.mesh.collect import sidecar_tracer
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
-from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 ENDS = ("eks/frontend", "aks/backend")
@@ -25,7 +25,7 @@ DENY = {"rule": Rule("deny", "frontend", "backend")}
 @pytest.fixture
 def mesh(world: FakeFederation) -> FakeFederation:
     """Return a healthy federation."""
-    runner.run(world.context())
+    saved_federations.federate(world)
     return world
 
 

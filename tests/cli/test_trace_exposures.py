@@ -8,7 +8,7 @@ import pytest
 
 from cli.test_support_bundle import read_archive
 from cli.test_trace_short_forms import write_kubeconfig
-from fakes import cases_between, changes, evidence
+from fakes import cases_between, changes, evidence, saved_federations
 from fakes.cases import HEAVY
 from fakes.proxies import FakeProxies, report_error
 from meshkit.api.traces import federated_traces, path_resolution, tracers
@@ -28,7 +28,6 @@ from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, NEEDS_JW
 from meshkit.diagnosis.trace.mesh.collect import registered_services
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.diagnosis.trace.trace_arguments import parse_arguments
-from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod.proxy_names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
@@ -74,7 +73,7 @@ class Shop(FakeProxies):
 
 @pytest.fixture
 def shop(world, meshkit, monkeypatch):
-    runner.run(world.context())
+    saved_federations.federate(world)
     made = Shop(world, meshkit)
     made.run(f"{EXPOSE} --to aks/web")
     monkeypatch.setattr(proxy_connections, "connect", made.connect)

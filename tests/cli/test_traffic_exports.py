@@ -2,9 +2,9 @@
 
 import pytest
 
+from fakes import saved_federations
 from fakes.exports import FakeExports
 from fakes.recorded_requests import create_failing_pod
-from meshkit.mesh.federation import runner
 from meshkit.services.exports import export_reader
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import Record
@@ -12,7 +12,7 @@ from meshkit.services.expose.requests.recorded_requests import Record
 
 @pytest.fixture(autouse=True)
 def exports(world, meshkit):
-    runner.run(world.context())
+    saved_federations.federate(world)
     fake = FakeExports(world)
     assert meshkit("federate", "--service-exports").code == 0
     return fake

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
+from fakes import saved_federations
 from fakes.proxies import FakeProxies
 from fakes.recorded_requests import ODD_PATH, create_failing_pod, create_request
 from meshkit.base.errors import UnreachableError
-from meshkit.mesh.federation import runner
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import Record
 
@@ -18,7 +18,7 @@ LOST = {"aks/web/proxy-1": UnreachableError("timed out", "check your VPN")}
 
 @pytest.fixture(autouse=True)
 def proxies(world, meshkit):
-    runner.run(world.context())
+    saved_federations.federate(world)
     fake = FakeProxies(world)
     assert meshkit("expose", "eks/shop/backend", "--to", "aks/web").code == 0
     return fake

@@ -11,7 +11,7 @@ from fakes.kubeconfig import write_kubeconfig
 from fakes.proxies import FakeProxies
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.consul.consul_names import TOKENS
-from meshkit.mesh.federation import backup_archive, mesh_manifests, shared_state
+from meshkit.mesh.federation import mesh_manifests, shared_state
 
 NAMES = ("aks", "eks", "gke")
 PARTS = 4
@@ -26,7 +26,6 @@ class Team:
         self.meshkit = meshkit
         self.folder = folder
         self._monkeypatch = monkeypatch
-        monkeypatch.setattr(backup_archive, "SCRYPT", backup_archive.SCRYPT | {"n": 2})
         monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse battery")
         self.use("first")
         world.add_cluster("gke")
