@@ -110,7 +110,6 @@ class FakeProxies:
             "certificate_expires": "2100-01-01T00:00:00Z",
             "trust": self._describe_trust(here, namespace),
             "open": {},
-            "has_old_pods": False,
             "limits": config["limits"],
             "reached_limits": [],
             "silent_pods": [],
