@@ -262,7 +262,7 @@ def test_reference_lists_all_names(page: str, folder: str, pattern: str) -> None
 
 def test_every_error_code_has_page() -> None:
     other_pages = {each.code for each in (*CHECKS, *MESH_CAUSES, *PLAIN_CAUSES)}
-    assert _find_names("meshkit", r'\b(?:code|CODE) ?= ?"(\w+)"') - other_pages == set(ERRORS)
+    assert _find_names("meshkit", r'\b(?:code|CODE|\w+_ERROR_CODE) ?= ?"(\w+)"') - other_pages == set(ERRORS)
 
 
 def test_codes_are_unique() -> None:

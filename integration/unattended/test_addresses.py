@@ -25,12 +25,12 @@ PROBES = """probes:
 CALL_CONSUL = """
 import json, sys
 sys.path.insert(0, "/keeper/keeper.zip")
-from meshkit.mesh.keeper.pod import settings
+from meshkit.mesh.keeper.pod import keeper_tasks
 from meshkit.mesh.keeper.pod.gateway_moves import TOKEN_FILE
 from meshkit.base.pod.log import ProgramError
 name, *request = json.loads(sys.argv[1])
 try:
-    print(json.dumps(settings.Settings(name, "", "").create_consul_client(TOKEN_FILE).request(*request)))
+    print(json.dumps(keeper_tasks.Settings(name, "", "").create_consul_client(TOKEN_FILE).request(*request)))
 except ProgramError as error:
     print(json.dumps({"error": str(error)}))
 """
