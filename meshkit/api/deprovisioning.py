@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 
-from meshkit.api import infrastructure, removals
-from meshkit.api.demo import digits
+from meshkit.api import digits, infrastructure, removals
 from meshkit.api.infrastructure import ProvisionResult
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note, ignore

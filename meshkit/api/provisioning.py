@@ -11,8 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.api import deployments, deprovisioning, federations, infrastructure, widenings
-from meshkit.api.demo import digits
+from meshkit.api import deployments, deprovisioning, digits, federations, infrastructure, widenings
 from meshkit.api.deprovisioning import Removal
 from meshkit.api.infrastructure import ProvisionResult
 from meshkit.api.release_access import ReleaseChoice

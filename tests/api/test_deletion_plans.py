@@ -12,8 +12,7 @@ from fakes.definitions import DEFINITION, definition
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from fakes.proxies import FakeProxies
-from meshkit.api import backups, federations, health_reports, removals
-from meshkit.api.demo import digits
+from meshkit.api import backups, digits, federations, health_reports, removals
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Message, Note, ignore
 from meshkit.base.kubernetes import MANAGED

@@ -11,7 +11,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
-from meshkit.api.demo import digits, page_server
+from meshkit.api import digits
+from meshkit.api.demo import page_server
 from meshkit.api.demo.demo_installation import FEDERATION
 from meshkit.lab import cluster_registry, lab, lab_preflight, packages, toolchain, wan
 from meshkit.lab.topology import Cluster

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api import deprovisioning, probe_schedules, provisioning
-from meshkit.api.demo import digits, page_server
+from meshkit.api import deprovisioning, digits, probe_schedules, provisioning
+from meshkit.api.demo import page_server
 from meshkit.api.operation_results import Result
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Observer

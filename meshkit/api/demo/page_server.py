@@ -18,7 +18,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from meshkit.api.demo import digits
+from meshkit.api import digits
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.mesh.federation import state_directory

@@ -8,8 +8,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
-from meshkit.api import exposing
-from meshkit.api.demo import digits
+from meshkit.api import digits, exposing
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.model.exposure import ExposeRequest
