@@ -166,9 +166,9 @@ def test_state_directory_without_tokens_is_an_error(world: FakeFederation) -> No
     context = world.context()
     consul = context.consul("aks")
     (world.state.path / "secrets.json").unlink()
-    with pytest.raises(MeshkitError, match="contains no tokens") as raised:
+    with pytest.raises(MeshkitError, match="contains no secrets") as raised:
         settings_step.write_acls(context, consul)
-    assert raised.value.hint == "restore the state directory from a backup"
+    assert raised.value.code == "state_unavailable"
 
 
 @pytest.fixture
