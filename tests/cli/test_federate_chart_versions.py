@@ -14,7 +14,7 @@ from meshkit.deploy.helm_releases import get_charts_directory
 from meshkit.mesh.federation.charts import light_chart
 from meshkit.mesh.federation.install import mesh_releases
 
-OTHER_VERSIONS = pytest.mark.parametrize("other", ["0.1.0", "99.0.0"], ids=["earlier", "later"])
+OTHER_VERSIONS = pytest.mark.parametrize("other", ["0.4.0", "99.0.0"], ids=["earlier", "later"])
 
 
 def copy_charts(folder: Path, version: str) -> Path:
