@@ -83,24 +83,24 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
         address = f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}"
         return server_connections.use_tls_pools(_ProxyPool(address, proxy_headers=headers, **options))
 
-    class Connection(HTTPConnection):
+    class SocksConnection(HTTPConnection):
         def _new_conn(self) -> socket.socket:
             try:
                 return connect_socks(proxy, self.host, self.port, float(self.timeout or 0))
             except OSError as error:
                 raise urllib3.exceptions.ProxyError("SOCKS5", error) from error
 
-    class TlsConnection(Connection, server_connections.TlsConnection):
+    class SocksTlsConnection(SocksConnection, server_connections.TlsConnection):
         pass
 
-    class Pool(urllib3.HTTPConnectionPool):
-        ConnectionCls = Connection
+    class SocksPool(urllib3.HTTPConnectionPool):
+        ConnectionCls = SocksConnection
 
-    class TlsPool(server_connections.TlsPool):
-        ConnectionCls = TlsConnection
+    class SocksTlsPool(server_connections.TlsPool):
+        ConnectionCls = SocksTlsConnection
 
     pool = urllib3.PoolManager(**options)
-    pool.pool_classes_by_scheme = {"http": Pool, "https": TlsPool}
+    pool.pool_classes_by_scheme = {"http": SocksPool, "https": SocksTlsPool}
     return pool
 
 
