@@ -11,7 +11,7 @@ from pathlib import Path
 import yaml
 from lab_clusters import Lab, pod
 
-from meshkit.deploy import object_differences
+from meshkit.deploy import rendered_objects
 
 WIDGET = {"apiVersion": "OWN.example/v1", "kind": "Widget", "metadata": {"name": "one"}, "spec": {"size": 1}}
 GUARD = '{{ if not (.Capabilities.APIVersions.Has "OWN.example/v1") }}{{ fail "install the CRDs" }}{{ end }}'
@@ -108,7 +108,7 @@ class Twins:
         assert self.read_objects(self.ours, plan["name"]) == after
         assert self.list_crds(self.ours) == self.list_crds(self.theirs)
         planned = [each.replace(self.ours, "OWN") for each in plan["clusters"][0]["differences"]]
-        stored = list(object_differences.compare_objects(before, after))
+        stored = list(rendered_objects.compare_objects(before, after))
         assert [each for each in planned if each in stored or "+ customresourcedefinition/" not in each] == stored
 
     def meshkit(self, *options, name="app", check=True):

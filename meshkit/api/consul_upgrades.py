@@ -35,7 +35,7 @@ from meshkit.mesh.federation.rotation.secret_replacement import save_secrets
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state_directory import MESH_CA_ROTATION, ROTATION_ORDER
 from meshkit.mesh.federation.upgrade import datacenter_upgrades, upgrade_plan, upgrade_route
-from meshkit.report import upgrade_output
+from meshkit.report import plan_output
 from meshkit.services.expose import proxy_namespaces
 
 ROTATIONS = "rotations"
@@ -58,7 +58,7 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
 
     def ask() -> None:
         if (changes or deletions or rotations) and not dry_run:
-            caller.say("\n".join(upgrade_output.as_text(context.federation, moves, rotations)))
+            caller.say("\n".join(plan_output.upgrade_as_text(context.federation, moves, rotations)))
             more = ", and replace these secrets" if rotations else ""
             caller.confirm(f"upgrade federation {context.federation.name} to Consul {target.consul}{more}?")
 

@@ -25,7 +25,7 @@ from meshkit.provision.cluster_losses import Losses, UnplannedError, require
 from meshkit.provision.cluster_records import Plan, Record
 from meshkit.provision.provision_inventory import Inventory, list_federations
 from meshkit.provision.provisioner import Provisioner, find_other_key
-from meshkit.report import provision_output
+from meshkit.report import plan_output
 
 FORCE_HINT = "correct the cause and run the command again, or add --force to delete the clusters anyway"
 
@@ -79,7 +79,7 @@ def deprovision(
         if dry_run:
             report_obstacles(caller, removal.losses, force=force)
             return result
-        caller.say(provision_output.as_text(clusters, removal.deletions))
+        caller.say(plan_output.provisioning_as_text(clusters, removal.deletions))
         check_obstacles(removal.losses, force=force)
         parts = [f"delete the clusters {', '.join(removal.clusters)} with all their data"] if clusters else []
         parts += [f"remove federation {name} from {', '.join(cleared)}"] if cleared else []

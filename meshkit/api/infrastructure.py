@@ -23,7 +23,7 @@ from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.lab_provider import LabProvider
 from meshkit.provision.provision_inventory import Inventory, list_federations
 from meshkit.provision.provisioner import Provisioner
-from meshkit.report.provision_output import sum_cost
+from meshkit.report.plan_output import sum_cost
 
 
 @dataclass(frozen=True)

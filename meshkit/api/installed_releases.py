@@ -16,7 +16,7 @@ from meshkit.clusters import clients
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import helm_revisions, object_differences, object_drift, release_losses, release_records, rollbacks
+from meshkit.deploy import helm_revisions, object_drift, release_losses, release_records, rendered_objects, rollbacks
 from meshkit.deploy.app_yaml import LABEL_PATTERN, MAX_LABEL_LENGTH, MAX_RELEASE_NAME_LENGTH, RELEASE_NAME
 from meshkit.deploy.helm_revisions import Revision, Site
 from meshkit.deploy.release_outcomes import UNREACHABLE, ClusterChange, HistoryEntry, ReleaseStatus, Rollout
@@ -287,7 +287,7 @@ def _describe(
         goal = goals[cluster.name]
         site.require_idle()
         transition = release_losses.plan_rollback(session.kube[cluster.name], site, goal)
-        lines = object_differences.compare_objects(
+        lines = rendered_objects.compare_objects(
             transition.old, transition.new, record.namespace, transition.find_kept()
         )
         change = ClusterChange(

@@ -13,7 +13,7 @@ from meshkit.probes.evaluation.expect import REFUSED, Condition, Verdict
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import OK, REFUSALS
-from meshkit.report.probes.probe_text_tables import format_availability
+from meshkit.report.probes.probe_text import format_availability
 
 MIN_AGE_S = 60.0
 MAX_AGE_S = 366 * 86400.0

@@ -32,7 +32,7 @@ from meshkit.provision.clouds import LAB
 from meshkit.provision.cluster_records import Plan
 from meshkit.provision.provision_inventory import Inventory
 from meshkit.provision.provisioner import Provisioner
-from meshkit.report import provision_output
+from meshkit.report import plan_output
 
 
 @dataclass(frozen=True)
@@ -134,13 +134,13 @@ def _confirm(
     paid = [plan for plan in plans if plan.record.spec.cloud != LAB and plan.changes]
     if paid or any(plan.old for plan in plans):
         shown = [plan.describe() for plan in plans]
-        caller.say(provision_output.as_text(shown, removal.deletions))
+        caller.say(plan_output.provisioning_as_text(shown, removal.deletions))
         if wider:
             caller.say(widenings.describe(wider))
         deprovisioning.check_obstacles(removal.losses, force=options.force)
         actions = ", ".join(f"{plan.action} {plan.record.name}" for plan in plans if plan.action != "keep")
         share = "more than" if any(each.unpriced_sizes for each in shown) else "about"
-        caller.confirm(f"{actions}, for {share} ${provision_output.sum_cost(shown):.2f} per hour in total?")
+        caller.confirm(f"{actions}, for {share} ${plan_output.sum_cost(shown):.2f} per hour in total?")
 
 
 def _preview(

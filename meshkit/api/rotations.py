@@ -18,7 +18,7 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation import ca_rotation, mesh_ca, rotation_plans, token_rotation
-from meshkit.report import upgrade_output
+from meshkit.report import plan_output
 from meshkit.services.expose import proxy_credentials, proxy_namespaces
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.proxy_config import find_places
@@ -156,7 +156,7 @@ def rotate(  # noqa: PLR0913 - the options of the command
     if dry_run:
         return Result(context.federation, runner.run_dry(context, steps))
     if _includes_other_tokens(context, names):
-        caller.say("\n".join(upgrade_output.describe_rotations(plan_other_tokens(context))))
+        caller.say("\n".join(plan_output.describe_rotations(plan_other_tokens(context))))
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")
     # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
     with federation_lock.held(

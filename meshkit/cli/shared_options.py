@@ -1,11 +1,12 @@
 """Define options that several commands share.
 
-A command can have a parameter whose type is a dataclass. Each field of the dataclass becomes an option.
+A single option is an annotated type. Options that belong together are a class, such as those that select a
+federation. ``AnyClusters`` is for the commands that work on a federation and on plain clusters.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,11 +18,11 @@ from meshkit.cli import completion, terminal
 
 if TYPE_CHECKING:
     from meshkit.api.mesh import Mesh
+    from meshkit.api.plain_clusters import AnyChoice, ClusterChoice
     from meshkit.base.model.federation import Federation
     from meshkit.mesh.federation.context import Context
     from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
     from meshkit.mesh.federation.state_directory import State
-
 
 Output = Annotated[Literal["table", "json"], typer.Option("--output", "-o", help="Output format.")]
 Tags = Annotated[
@@ -242,3 +243,44 @@ class RolloutOptions:
         int,
         typer.Option(metavar="NUMBER", min=1, help="Number of secondary datacenters to change at the same time."),
     ] = 1
+
+
+@dataclass(frozen=True)
+class AnyClusters(ExistingFederation):
+    """Options that select a federation, or clusters without one."""
+
+    contexts: Annotated[
+        list[str],
+        typer.Option(
+            "--context",
+            metavar="CONTEXT",
+            help="Kubeconfig context of a cluster, which needs no federation (default: your federation). Repeatable.",
+            autocompletion=completion.contexts,
+        ),
+    ] = field(default_factory=list)
+    namespace: Annotated[
+        str,
+        typer.Option(
+            "--namespace",
+            "-n",
+            "--consul-namespace",
+            metavar="NAMESPACE",
+            help="Namespace of the probe agents (default: consul in a federation, otherwise meshkit-probes for "
+            "schedules and default for temporary pods).",
+        ),
+    ] = ""
+    tags: Tags = None
+    no_mesh: Annotated[
+        bool, typer.Option("--no-mesh", help="Ignore that the clusters are in a federation. --tag implies this.")
+    ] = False
+
+    @property
+    def any_choice(self) -> AnyChoice:
+        """Return the options as the package ``api`` takes them."""
+        from meshkit.api.plain_clusters import AnyChoice
+
+        return AnyChoice(self.name, self.contexts, self.tags or (), self.namespace, self.no_mesh)
+
+    def find_plain(self, named: Sequence[str] = (), *, partial: bool = False) -> ClusterChoice | None:
+        """Return the choice of plain clusters, or None for a federation."""
+        return self.any_choice.find_plain(named, partial=partial)

@@ -19,7 +19,7 @@ from meshkit.base.process import invocation
 from meshkit.cli import console, exit_codes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ExistingFederation, Output
-from meshkit.report import request_output
+from meshkit.report import traffic_output
 from meshkit.services.expose.requests.recorded_requests import RecordedRequest
 from meshkit.services.expose.requests.request_listing import RequestReport
 
@@ -140,13 +140,13 @@ class RequestPrinter:
 
     def print_report(self, found: RequestReport) -> None:
         """Print what the requests share, and then the newest ones."""
-        requests = request_output.list_requests(found)
+        requests = traffic_output.list_requests(found)
         omitted = self._count_omitted(len(requests))
         if self._as_json:
-            document = request_output.as_json(found)
+            document = traffic_output.requests_as_json(found)
             console.print_json(document | {"requests": document["requests"][omitted:]})
         else:
-            console.print_text("\n".join(request_output.describe(found)))
+            console.print_text("\n".join(traffic_output.describe_requests(found)))
             self._print_requests(requests[omitted:])
             if omitted:
                 console.say(f"\nto list all {len(requests)} recorded requests, add --tail {len(requests)}")
@@ -154,12 +154,12 @@ class RequestPrinter:
 
     def print_update(self, found: RequestReport) -> None:
         """Print the new requests, and a Service's summary whenever its most telling trait changes."""
-        requests = request_output.list_requests(found)
+        requests = traffic_output.list_requests(found)
         if self._is_first:
             requests = requests[self._count_omitted(len(requests)) :]
         if self._as_json:
             for each in requests:
-                console.print_text(json.dumps(request_output.request_as_json(*each)))
+                console.print_text(json.dumps(traffic_output.request_as_json(*each)))
         else:
             self._print_summaries(found)
             self._print_requests(requests)
@@ -178,23 +178,23 @@ class RequestPrinter:
             if has_changed:
                 self._traits[each.service] = traits
             if has_changed or (self._is_first and len(found.services) == 1):
-                console.print_text(request_output.describe_service(each, found.since_s))
+                console.print_text(traffic_output.describe_service(each, found.since_s))
         if self._is_first and not found.services:
-            console.print_text("\n".join(request_output.describe(found)))
+            console.print_text("\n".join(traffic_output.describe_requests(found)))
 
     def _print_requests(self, requests: Sequence[tuple[str, RecordedRequest]]) -> None:
         if requests and not self._has_heading:
-            console.print_text(f"\n{request_output.HEADING}")
+            console.print_text(f"\n{traffic_output.HEADING}")
             self._has_heading = True
         width = shutil.get_terminal_size((120, 24)).columns
         for service, request in requests:
             console.print_text(
-                request_output.format_request(service, request, width, with_hops=console.settings.verbose)
+                traffic_output.format_request(service, request, width, with_hops=console.settings.verbose)
             )
 
     def _print_missing(self, found: RequestReport) -> None:
         if found.missing.keys() != self._missing:
-            console.say("\n".join(request_output.describe_missing(found)) or "all proxies can be read again")
+            console.say("\n".join(traffic_output.describe_missing(found)) or "all proxies can be read again")
             for hint in found.hints:
                 console.print_hint(hint)
         self._missing = set(found.missing)

@@ -17,8 +17,8 @@ import typer
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli import console, terminal
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import AnyClusters
 
 if TYPE_CHECKING:
     from meshkit.ui.live_pages import ClusterPages

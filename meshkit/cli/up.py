@@ -64,7 +64,7 @@ def up(
       meshkit up -f mesh.yaml
       meshkit up -f mesh.yaml --allow-delete eks   # after a change of its region
     """
-    from meshkit.report import provision_output
+    from meshkit.report import plan_output
 
     fleet = terminal.TerminalFleet(yes=execution.yes, timeout=execution.timeout, passphrase_file=ca_passphrase_file)
     result = fleet.provision(
@@ -80,7 +80,7 @@ def up(
         if each.action != "delete":
             outbound = "".join(f", outbound address {address}" for address in each.outbound_addresses)
             lines.append(f"  context {each.datacenter}: {each.cloud} cluster {each.name}{outbound}")
-    lines += [*(f"  verified: {line}" for line in result.verified), provision_output.format_cost(result.clusters)]
+    lines += [*(f"  verified: {line}" for line in result.verified), plan_output.format_cost(result.clusters)]
     lines.append("" if clusters_only else invocation.complete_hint("next: meshkit status; meshkit ui"))
     lines.append(invocation.complete_hint(f"to delete everything: meshkit down -f {shlex.quote(file)}"))
     print_result(result, execution, "\n".join(filter(None, lines)))
@@ -88,12 +88,14 @@ def up(
 
 def print_result(result: ProvisionResult, execution: ExecutionOptions, summary: str) -> None:
     """Print JSON, the plan of a dry run, or else the summary."""
-    from meshkit.report import provision_output
+    from meshkit.report import plan_output
 
     if execution.output == "json":
         console.print_json({**asdict(result), "usd_per_hour": result.usd_per_hour})
     elif execution.dry_run:
-        plan = provision_output.as_text(result.clusters, result.deletions, result.changes, with_new_resources=True)
+        plan = plan_output.provisioning_as_text(
+            result.clusters, result.deletions, result.changes, with_new_resources=True
+        )
         typer.echo(plan or "nothing to change")
     else:
         typer.echo(summary)

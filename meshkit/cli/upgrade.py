@@ -75,15 +75,15 @@ def upgrade(
 def _show(result: Result, execution: ExecutionOptions) -> None:
     """Print the plan after a dry run, or else the result."""
     from meshkit.api.consul_upgrades import ROTATIONS
-    from meshkit.report import upgrade_output
+    from meshkit.report import plan_output
 
     federation = result.desired
     moves = result.upgrades
     rotations = [change for step in result.steps if step.name == ROTATIONS for change in step.changes]
     if execution.output == "json":
-        found = upgrade_output.as_json(federation, moves, rotations, done=not execution.dry_run)
+        found = plan_output.upgrade_as_json(federation, moves, rotations, done=not execution.dry_run)
         console.print_json(found)
     elif execution.dry_run:
-        typer.echo("\n".join(upgrade_output.as_text(federation, moves, rotations)))
+        typer.echo("\n".join(plan_output.upgrade_as_text(federation, moves, rotations)))
     else:
         typer.echo(f"federation {federation.name} runs Consul {moves[0].target.consul}")

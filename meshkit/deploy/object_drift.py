@@ -27,7 +27,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.protected_objects import KEEP_ANNOTATION
 from meshkit.clusters.session import Session
-from meshkit.deploy import object_differences, readiness, release_losses, rendered_objects, routed_services
+from meshkit.deploy import readiness, release_losses, rendered_objects, routed_services
 from meshkit.deploy.helm_revisions import Site
 from meshkit.deploy.release_outcomes import DRIFTED, NOT_READY, RUNNING, SECRET_DRIFT, ReleaseStatus
 from meshkit.deploy.release_records import Entry
@@ -64,7 +64,7 @@ def _accept(wanted: Any, live: Any, fields: Manifest | None) -> Any:
         return {name: _accept(value, live.get(name), fields.get(f"f:{name}")) for name, value in wanted.items()}
     if not fields:
         return live
-    if not (wanted and (key := object_differences.find_key(wanted, live))):
+    if not (wanted and (key := rendered_objects.find_key(wanted, live))):
         return wanted
     items = {each[key]: each for each in live}
     return [_accept(each, items.get(each[key]), _find_item(fields, items.get(each[key], {}))) for each in wanted]
@@ -181,7 +181,7 @@ def _describe_repair(kube: Kube, ref: Ref, live: Manifest, healed: Manifest) -> 
         raise
     except MeshkitError:
         pass  # the user may only read, or the field can't be changed back
-    return object_differences.compare(_get_content(healed), _get_content(live))
+    return rendered_objects.compare(_get_content(healed), _get_content(live))
 
 
 def _keep_protections(healed: Manifest, live: Manifest) -> Manifest:
@@ -219,7 +219,7 @@ def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
     if wanted in (None, "", [], {}):  # servers and controllers fill empty fields
         if edited is None:
             return live
-        if not edited or not (isinstance(live, dict) or object_differences.find_key(live)):
+        if not edited or not (isinstance(live, dict) or rendered_objects.find_key(live)):
             return wanted
     fields = edited or {}
     if isinstance(live, dict) and isinstance(wanted, dict | None) and edited != {}:
@@ -229,7 +229,7 @@ def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
             for name in live | given
         }
         return {name: value for name, value in found.items() if value is not None} or (wanted and given)
-    if live and edited != {} and (key := object_differences.find_key(wanted, live)):
+    if live and edited != {} and (key := rendered_objects.find_key(wanted, live)):
         return _restore_items(wanted or [], live, fields, key)
     return wanted
 

@@ -23,12 +23,12 @@ from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.pod_problems import PodError
 from meshkit.deploy import (
     helm_revisions,
-    object_differences,
     readiness,
     release_losses,
     release_preview,
     release_run,
     release_values,
+    rendered_objects,
     rollbacks,
     routed_services,
 )
@@ -281,7 +281,7 @@ def describe_rollout(rollout: Waves) -> Rollout:
             )
         transition = rollout.transitions[name]
         new = routed_services.route(transition.new, routes) if target.is_previewed else transition.new
-        lines = object_differences.compare_objects(transition.old, new, plan.release.namespace, kept[name])
+        lines = rendered_objects.compare_objects(transition.old, new, plan.release.namespace, kept[name])
         return ClusterChange(
             cluster=name,
             action="upgrade" if current.chart else "install",

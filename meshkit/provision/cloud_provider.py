@@ -27,7 +27,7 @@ from meshkit.base.events import Finished, Note, Progress, Started
 from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.provision import cluster_losses, provisioned_contexts, tofu, tofu_configuration, tofu_failures
+from meshkit.provision import cluster_losses, provisioned_contexts, tofu, tofu_configuration
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.cluster_losses import Losses
 from meshkit.provision.cluster_records import Access, Plan, Record
@@ -171,7 +171,7 @@ class CloudCluster:
         self._timeout_s = timeout_s
         self._workspace = inventory.get_workspace(record.cloud_name, record.name)
         self._address = CLOUDS[record.spec.cloud].cluster
-        self._check = partial(tofu_failures.check, cloud=record.spec.cloud)
+        self._check = partial(tofu.require_success, cloud=record.spec.cloud)
         self._begin = inventory.clock.monotonic()
 
     def plan(self) -> Plan:
@@ -200,7 +200,7 @@ class CloudCluster:
         done = self._run("apply", "-json", "-auto-approve", f"-target={CLOUDS[self._record.spec.cloud].trial}")
         if done.code > 0:
             self._save(replace(self._record, run="failed"))
-        if is_new and re.search(tofu_failures.CLOSED_REGION, done.problem):
+        if is_new and re.search(tofu.CLOSED_REGION, done.problem):
             with suppress(MeshkitError):  # the refusal matters more, and the record stays for down
                 self._check(self._run("apply", "-json", "-destroy", "-auto-approve"))
                 self._inventory.forget(self._record)
@@ -243,7 +243,7 @@ class CloudCluster:
         try:
             self._check(done)
         except MeshkitError as error:
-            error.hint = tofu_failures.advise_on_blockers(done, self._record) or error.hint
+            error.hint = tofu.advise_on_blockers(done, self._record) or error.hint
             if left := [change.what for change in done.changes if change.what not in done.finished]:
                 error.detail = "\n".join(filter(None, (error.detail, f"not deleted: {', '.join(left)}")))
             raise
@@ -308,11 +308,7 @@ class CloudCluster:
 
     def _repeat_while_busy(self, done: Transcript, repeat: Callable[[], Transcript]) -> Transcript:
         clock = self._inventory.clock
-        while (
-            done.errors
-            and all(map(tofu_failures.BUSY.search, done.errors))
-            and clock.monotonic() < self._begin + BUSY_S
-        ):
+        while done.errors and all(map(tofu.BUSY.search, done.errors)) and clock.monotonic() < self._begin + BUSY_S:
             self._report("an earlier operation of the cloud not finished yet")
             clock.sleep(RETRY_S)
             done = repeat()
@@ -373,15 +369,15 @@ def recover(workspace: Workspace, record: Record) -> None:
     tainted = [change.what for change in search.changes if change.why == "tainted"]
     if found and (cluster := CLOUDS[cloud].cluster) in tainted:
         # An import evaluates the module with the recorded attributes, and an unfinished cluster has no version yet.
-        tofu_failures.check(
+        tofu.require_success(
             workspace.run("apply", "-json", "-refresh-only", "-auto-approve", f"-target={cluster}"), cloud
         )
     for number, (address, each) in enumerate(found.items(), 1):
         workspace.observe(Progress("recover", f"importing resource {number} of {len(found)}", record.name))
-        tofu_failures.check(workspace.run("import", address, each), cloud)
+        tofu.require_success(workspace.run("import", address, each), cloud)
     if record.run == "started":  # after a failure, the resources may really be broken
         for address in tainted:
-            tofu_failures.check(workspace.run("untaint", address), cloud)
+            tofu.require_success(workspace.run("untaint", address), cloud)
 
 
 def _check_search(workspace: Workspace, record: Record, search: Transcript) -> None:
@@ -389,12 +385,12 @@ def _check_search(workspace: Workspace, record: Record, search: Transcript) -> N
     others = [error for error in search.errors if not MISSING.search(error)]
     if others and record.removal and record.run == "failed" and not record.access:
         # A service that refused the creation also refuses the search. The rest costs money, and OpenTofu recorded it.
-        others = [error for error in others if not tofu_failures.REFUSED.search(error)]
+        others = [error for error in others if not tofu.REFUSED.search(error)]
         if not others:
             workspace.observe(Note("skipped the search in services that the login can't use", record.name))
     if others or not search.errors or search.code < 0:
         search.errors = others
-        tofu_failures.check(search, record.spec.cloud)
+        tofu.require_success(search, record.spec.cloud)
 
 
 def _import_together(workspace: Workspace, files: dict[str, str], found: dict[str, str]) -> bool:
@@ -412,5 +408,5 @@ def _import_together(workspace: Workspace, files: dict[str, str], found: dict[st
     planned = workspace.run("plan", "-json", f"-out={PLAN}", *(f"-target={address}" for address in found))
     if planned.code or planned.changes or planned.imports.keys() != found.keys():
         return False
-    tofu_failures.check(workspace.run("apply", "-json", PLAN))
+    tofu.require_success(workspace.run("apply", "-json", PLAN))
     return True

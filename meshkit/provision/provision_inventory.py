@@ -18,7 +18,7 @@ from meshkit.base.events import Observer
 from meshkit.base.files import formats
 from meshkit.base.files.private_folder import FOLDER_MODE, LOCK, PrivateFolder
 from meshkit.clusters.backends.clock import Clock
-from meshkit.provision import tofu_failures
+from meshkit.provision import tofu
 from meshkit.provision.cluster_records import Record
 from meshkit.provision.cluster_spec import Backend
 from meshkit.provision.tofu import PLAN, Workspace
@@ -110,7 +110,7 @@ class Inventory:
         if self._backend:
             workspace = self.get_workspace(REMOTE)
             workspace.configure({})
-            tofu_failures.check(workspace.initialize())
+            tofu.require_success(workspace.initialize())
             self._remote_text = self._read_remote()
             if self._remote_text:
                 self.content = _parse(self._remote_text.encode(), wanted)
@@ -124,7 +124,7 @@ class Inventory:
             self.content = content
 
     def _read_remote(self) -> str:
-        text = tofu_failures.check(self.get_workspace(REMOTE).run("output", "-json")).log.read_text(encoding="utf-8")
+        text = tofu.require_success(self.get_workspace(REMOTE).run("output", "-json")).log.read_text(encoding="utf-8")
         outputs, _ = json.JSONDecoder().raw_decode(text, f"\n{text}".index("\n{"))  # warnings may surround it
         return str(outputs[REMOTE]["value"]) if outputs else ""
 
@@ -132,10 +132,10 @@ class Inventory:
         """Store the document as the output of an empty module. OpenTofu refuses a plan for a state that has changed."""
         workspace = self.get_workspace(REMOTE)
         workspace.configure({"main.tf.json": dump({"output": {REMOTE: {"value": escape_template(text)}}})})
-        tofu_failures.check(workspace.run("plan", "-json", f"-out={PLAN}"))
+        tofu.require_success(workspace.run("plan", "-json", f"-out={PLAN}"))
         if self._read_remote() != self._remote_text:
             raise MeshkitError("another run changed the clusters in the meantime", hint="run the command again")
-        self._remote_text = tofu_failures.check(workspace.run("apply", "-json", PLAN)).outputs[REMOTE]["value"]
+        self._remote_text = tofu.require_success(workspace.run("apply", "-json", PLAN)).outputs[REMOTE]["value"]
 
     def _tidy(self) -> None:
         """Delete the workspaces of plans that were never applied, and the whole folder if nothing is left."""

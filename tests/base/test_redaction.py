@@ -133,7 +133,7 @@ OTHER_CUTS = {
     ("mesh/federation/dns/dns_forwarding.py", "dc.name"): "a zone's name",
     ("mesh/pki/authority.py", "content"): "it writes a PEM file",
     ("base/pod/pod_http.py", "' '.join(text.split())"): "it has removed the request's only secret",
-    ("provision/tofu_failures.py", "done.problem.splitlines()"): "each line is a whole error",
+    ("provision/tofu.py", "done.problem.splitlines()"): "each line is a whole error",
     ("report/release_output.py", "started"): "a time",
     ("diagnosis/trace/plain/corefile.py", "text[start:brace.start()]"): "it parses the line with a block's zones",
     ("base/yaml/yaml_loader.py", "text"): "it detects the encoding",

@@ -11,7 +11,7 @@ from cli.test_expose import snapshot
 from cli.test_trace_exposures import Shop
 from fakes.federation import described, officially
 from meshkit import Fleet
-from meshkit.api import connectivity_runs, connectivity_steps
+from meshkit.api import connectivity_runs
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.backends.client_protocols import Ref
@@ -180,7 +180,7 @@ def test_interrupt_cleans_up_and_writes_report(traffic):
 
 def test_next_run_waits_for_lease_and_removes_leftovers(traffic, world, monkeypatch):
     with monkeypatch.context() as killed:
-        killed.setattr(connectivity_steps, "remove", lambda _: Outcome("skip", ""))
+        killed.setattr(connectivity_runs, "remove_test", lambda _: Outcome("skip", ""))
         killed.setattr(connectivity_runs.ScratchLease, "release", lambda lease: lease._ended.set())
         traffic.examine(3)
 

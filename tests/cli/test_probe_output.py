@@ -21,7 +21,7 @@ from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample, Series
-from meshkit.report.probes import probe_remarks
+from meshkit.report.probes import probe_text
 
 
 def outcome(*, missing: bool = False) -> ProbeReport:
@@ -159,7 +159,7 @@ def test_consequences_of_broken_layer_are_not_listed() -> None:
     other = Summary(Series("aks", "eks", "shop", "tcp"), 1_790_000_000.0, 1.0)
     other.add(Sample("refused", "nobody listens"))
     cut = ProbeReport("mesh", 1_790_000_000.0, 1_790_000_001.0, (*windows, other))
-    assert [line for line in probe_remarks.remarks(cut) if line.startswith("✘")] == [
+    assert [line for line in probe_text.remarks(cut) if line.startswith("✘")] == [
         "✘ aks to eks/mesh-probe-eks: network: 1 of 1 timeout_connect: no answer",
         "✘ aks to eks/shop: tcp: 1 of 1 refused: nobody listens",
     ]

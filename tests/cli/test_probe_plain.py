@@ -15,7 +15,7 @@ from meshkit.api import node_probes, plain_probes
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.errors import UsageError
 from meshkit.base.platforms.platform_catalog import get_platform
-from meshkit.cli.any_clusters import AnyClusters
+from meshkit.cli.shared_options import AnyClusters
 from meshkit.mesh.federation import runner
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 from meshkit.probes.plain import plain_routes

@@ -55,7 +55,7 @@ DOCUMENTS = {
     "trace": "report/trace_output.py:as_json report/trace_output.py:finding_as_json "
     "diagnosis/trace/engine/trace_result.py:HopResult",
     "traffic": "report/traffic_output.py",
-    "upgrade": "report/upgrade_output.py",
+    "upgrade": "report/plan_output.py",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",
     "/health": "probes/pod/agent_pages.py:health",
     "/recent": "probes/pod/agent_pages.py:recent probes/pod/recent_results.py:COLUMNS",

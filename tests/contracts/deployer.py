@@ -4,7 +4,7 @@ import threading
 from dataclasses import replace
 
 from meshkit.clusters.backends.client_protocols import Installation, Ref
-from meshkit.deploy import object_differences, post_renderer, rendered_objects, routed_services
+from meshkit.deploy import post_renderer, rendered_objects, routed_services
 from meshkit.deploy.helm_revisions import Revisions
 
 ROUTES = {"backend": {"80": 21000}}
@@ -32,7 +32,7 @@ class DeployerContract:
         deployer.upgrade(release, replace(first, revision=2, post_renderer=post_renderer.get_program(ROUTES)), stop)
         assert routed_services.find_routes([kube.get(service)]) == ROUTES
         assert (
-            list(object_differences.compare_objects(stored.read(2).objects, routed_services.route(rendered, ROUTES)))
+            list(rendered_objects.compare_objects(stored.read(2).objects, routed_services.route(rendered, ROUTES)))
             == []
         )
 

@@ -11,7 +11,7 @@ import pytest
 from meshkit.base.errors import UsageError
 from meshkit.lab import cluster_registry, lab, lab_network, topology, wan
 from meshkit.lab.topology import HOST_ADDRESS, MAX_CLUSTERS, Cluster, cache_folder, check_name, lab_folder
-from meshkit.lab.wan.ip_packets import ROUTER
+from meshkit.lab.wan.forwarder import ROUTER
 
 
 @pytest.mark.parametrize("name", ["a", "aks", "eks-2", "a" * 20])

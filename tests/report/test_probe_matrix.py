@@ -5,7 +5,7 @@ from __future__ import annotations
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Series
-from meshkit.report.probes.probe_text_tables import as_matrix
+from meshkit.report.probes.probe_text import as_matrix
 from report.probe_reports import create_report
 
 

@@ -66,7 +66,7 @@ def _trace_plain(caller: Caller, path: PlainPath, options: TraceOptions) -> Diag
     if not service and not unknown:
         return near
 
-    from meshkit.api.traces.continued_traces import Continuation
+    from meshkit.api.traces.federated_traces import Continuation
 
     rest = Continuation(caller, session.kube, source=start, destination=end, options=options, is_export=bool(exported))
     return rest.follow(near, service) if service else rest.follow_lost(near, unknown)

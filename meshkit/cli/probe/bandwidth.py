@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from meshkit.cli import completion, console, exit_codes
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.probe_options import AgentOptions
-from meshkit.cli.shared_options import Output
+from meshkit.cli.shared_options import AnyClusters, Output
 
 if TYPE_CHECKING:
     from meshkit.probes.bandwidth.bandwidth_report import BandwidthReport

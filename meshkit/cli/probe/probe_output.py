@@ -70,8 +70,8 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
     """Return the report in an output format. A table can begin with a matrix, and leave out the table of series."""
     from meshkit.report import probes as report
     from meshkit.report.html.probe_page import as_html
-    from meshkit.report.probes import outage_formats, probe_text_tables
-    from meshkit.report.probes.probe_text_tables import as_matrix
+    from meshkit.report.probes import outage_formats, probe_text
+    from meshkit.report.probes.probe_text import as_matrix
 
     if form == "json":
         return json.dumps(report.as_json(outcome), indent=2, ensure_ascii=False)
@@ -85,7 +85,7 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
     lines = list(
         as_matrix(outcome, shutil.get_terminal_size((120, 0)).columns) if matrix else outage_formats.list_lines(outcome)
     )
-    tables = [probe_text_tables.as_budget_table(outcome)] if outcome.budgets else []
+    tables = [probe_text.as_budget_table(outcome)] if outcome.budgets else []
     if details:
         tables += [series, *links]
     elif matrix and outcome.federation:

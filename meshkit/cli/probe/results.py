@@ -9,8 +9,8 @@ import typer
 from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.probe_options import By, Details, ReportOptions
+from meshkit.cli.shared_options import AnyClusters
 
 SINCE = "24h"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.probe_options import AgentOptions, By, PaceOptions, ReportOptions, Selection
+from meshkit.cli.shared_options import AnyClusters
 
 
 def run(

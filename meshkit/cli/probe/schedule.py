@@ -10,10 +10,9 @@ import typer
 from meshkit.base import denials
 from meshkit.base.process import invocation
 from meshkit.cli import console, outcomes, terminal
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command_classes import App
 from meshkit.cli.probe.probe_options import AgentOptions, By
-from meshkit.cli.shared_options import ChangeOptions, Output, Yes
+from meshkit.cli.shared_options import AnyClusters, ChangeOptions, Output, Yes
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice

@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.probe_options import AgentOptions, Rate, Selection
+from meshkit.cli.shared_options import AnyClusters
 
 
 def watch(

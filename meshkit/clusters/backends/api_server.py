@@ -19,7 +19,7 @@ from typing import Any
 import urllib3
 from kubernetes import client
 
-from meshkit.clusters.backends import api_proxies, server_connections
+from meshkit.clusters.backends import server_connections
 from meshkit.clusters.backends.static_credentials import Credential, Login, create_entry_error
 
 JSON = "application/json"
@@ -204,7 +204,7 @@ def create_pool(endpoint: Endpoint, context: ssl.SSLContext | None) -> urllib3.P
     if endpoint.proxy.startswith("https:"):
         options["proxy_ssl_context"] = server_connections.create_context(endpoint.ca, insecure=endpoint.insecure)
     if endpoint.proxy:
-        return api_proxies.create_pool(endpoint.proxy, options)
+        return server_connections.create_proxy_pool(endpoint.proxy, options)
     return server_connections.use_tls_pools(urllib3.PoolManager(**options))
 
 

@@ -14,7 +14,7 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from meshkit.base.errors import UsageError
 from meshkit.base.platforms.platform_catalog import get_catalog
-from meshkit.clusters.backends import api_proxies
+from meshkit.clusters.backends import server_connections
 from meshkit.clusters.backends.api_server import ApiServer, Endpoint
 from meshkit.clusters.backends.credential_plugin import PluginLogin
 from meshkit.clusters.backends.kubeconfig_files import NO_CONTEXTS_HINT, Entry, get_paths, merge
@@ -67,7 +67,7 @@ def read_endpoint(context: str, cluster: Entry, user: Entry) -> Endpoint:
     headers = _create_impersonation_headers(context, user.fields)
     if server.username is not None:
         headers.append(("Authorization", encode_basic(unquote(server.username), unquote(server.password or ""))))
-    endpoint = Endpoint(url, api_proxies.choose(url, cluster.fields.get("proxy-url", "")), tuple(headers))
+    endpoint = Endpoint(url, server_connections.choose_proxy(url, cluster.fields.get("proxy-url", "")), tuple(headers))
     if not endpoint.is_https:
         return endpoint
     ca = read_data(context, cluster, "certificate-authority")

@@ -19,7 +19,7 @@ import urllib3
 from meshkit.base import redaction
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.yaml import kubeconfig_yaml
-from meshkit.clusters.backends import api_proxies, kube_errors, kubeconfig_files, server_connections
+from meshkit.clusters.backends import kube_errors, kubeconfig_files, server_connections
 from meshkit.clusters.backends.api_server import Endpoint, create_pool
 from meshkit.clusters.backends.kubeconfig_files import Entry
 from meshkit.clusters.backends.static_credentials import (
@@ -92,7 +92,9 @@ class OidcLogin:
         ca = read_data(self._context, replace(self._user, fields=self._config), "idp-certificate-authority")
         headers = {"Content-Type": "application/x-www-form-urlencoded"} | ({"Authorization": login} if login else {})
         try:
-            with create_pool(Endpoint(url, api_proxies.choose(url, "")), server_connections.create_context(ca)) as pool:
+            with create_pool(
+                Endpoint(url, server_connections.choose_proxy(url, "")), server_connections.create_context(ca)
+            ) as pool:
                 response = pool.request(
                     "POST" if form else "GET",
                     url,

@@ -45,7 +45,7 @@ from meshkit.base.errors import (
 from meshkit.base.model.observer_protocol import CLOSED_BY_POD
 from meshkit.base.process.repeats import repeat
 from meshkit.base.redaction import shorten
-from meshkit.clusters.backends import api_proxies, kube_errors, server_connections
+from meshkit.clusters.backends import kube_errors, server_connections
 from meshkit.clusters.backends.api_server import ApiServer, Endpoint, ServerSession
 from meshkit.clusters.backends.client_protocols import Reply
 
@@ -112,9 +112,9 @@ def _open_websocket(
 def _create_proxy_options(endpoint: Endpoint, session: ServerSession, timeout_s: float) -> dict[str, Any]:
     url = urlsplit(endpoint.proxy)
     server = urlsplit(endpoint.url)
-    if url.scheme in api_proxies.SOCKS:
+    if url.scheme in server_connections.SOCKS:
         host = server.hostname or ""
-        with api_proxies.connect_socks(url, host, api_proxies.get_port(server), timeout_s) as connection:
+        with server_connections.connect_socks(url, host, server_connections.get_port(server), timeout_s) as connection:
             if session.tls is None:
                 return {"socket": connection.dup()}
             return {"socket": session.tls.wrap_socket(connection, server_hostname=endpoint.server_name or host)}
@@ -122,8 +122,8 @@ def _create_proxy_options(endpoint: Endpoint, session: ServerSession, timeout_s:
         raise UsageError("can't connect to pods through an https:// proxy", hint="use an http:// or socks5:// proxy")
     return {
         "http_proxy_host": url.hostname,
-        "http_proxy_port": api_proxies.get_port(url),
-        "http_proxy_auth": api_proxies.get_login(url),
+        "http_proxy_port": server_connections.get_port(url),
+        "http_proxy_auth": server_connections.get_proxy_login(url),
         "http_no_proxy": [""],  # otherwise, the library reads NO_PROXY
     }
 

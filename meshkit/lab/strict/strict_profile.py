@@ -1,4 +1,7 @@
-"""Turn the strict profile of a lab cluster on and off.
+"""Give a lab cluster the restrictions of managed clusters, and remove them again.
+
+restrictions.yaml lists each restriction with its source. Some become admission policies, and others are limits that
+the cluster's nftables rules enforce, such as the ports of the NAT.
 
 The profile needs an API server with more flags, admission policies, and a DNS cache on each node. The API server loads
 policies with a delay, so ``install`` and ``remove`` wait until a test write shows the change.
@@ -7,6 +10,9 @@ policies with a delay, so ``install`` and ``remove`` wait until a test write sho
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from string import Template
 from typing import Any
@@ -16,8 +22,76 @@ import yaml
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import has_condition
 from meshkit.lab import component_configs, lab_addons, lab_api, lab_images, lab_node, lab_processes
-from meshkit.lab.strict import strict_restrictions
 from meshkit.lab.topology import Cluster
+
+RESTRICTIONS_FILE = Path(__file__).with_name("restrictions.yaml")
+VALIDATING_VERSION = "admissionregistration.k8s.io/v1"
+MUTATING_VERSION = "admissionregistration.k8s.io/v1beta1"
+
+
+@dataclass(frozen=True)
+class Restriction:
+    """An entry of restrictions.yaml, which describes the fields. ``source`` is the URL of its documentation."""
+
+    source: str
+    validating: dict[str, Any] = field(default_factory=dict)
+    mutating: dict[str, Any] = field(default_factory=dict)
+    binding: dict[str, Any] = field(default_factory=dict)
+    settings: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Nat:
+    """A node's ports for one destination, and how long an unanswered and a closed connection hold theirs."""
+
+    ports: int
+    opening_s: int
+    hold_s: int
+
+
+@cache
+def load_restrictions() -> Mapping[str, Restriction]:
+    """Return all restrictions by their names."""
+    return {name: Restriction(**fields) for name, fields in yaml.safe_load(RESTRICTIONS_FILE.read_text()).items()}
+
+
+def get_port_limit() -> int:
+    """Return the number of ports and ranges that NetworkPolicies can allow between a pod and one peer."""
+    return int(load_restrictions()["policy-ports"].settings["limit"])
+
+
+def get_nat() -> Nat:
+    """Return the limits of the NAT between a node and other clusters."""
+    return Nat(**load_restrictions()["nat"].settings)
+
+
+def get_cache_address() -> str:
+    """Return the address that the DNS cache has on each node."""
+    return str(load_restrictions()["dns-cache"].settings["local_address"])
+
+
+def _create_admission_configuration() -> dict[str, Any]:
+    """Return the API server's configuration, which sets the level of Pod Security for namespaces without a label."""
+    plugin = {"name": "PodSecurity", "configuration": load_restrictions()["pod-security"].settings}
+    return {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "AdmissionConfiguration", "plugins": [plugin]}
+
+
+def _create_policies() -> Iterator[dict[str, Any]]:
+    """Yield each admission policy, followed by its binding."""
+    for name, restriction in load_restrictions().items():
+        policy_name = f"lab-{name}"
+        metadata = {"name": policy_name, "annotations": {"meshkit.dev/source": restriction.source}}
+        binding = {"policyName": policy_name, **restriction.binding}
+        if restriction.validating:
+            header = {"apiVersion": VALIDATING_VERSION, "metadata": metadata}
+            denying = {**binding, "validationActions": ["Deny"]}
+            yield {**header, "kind": "ValidatingAdmissionPolicy", "spec": restriction.validating}
+            yield {**header, "kind": "ValidatingAdmissionPolicyBinding", "spec": denying}
+        if restriction.mutating:
+            header = {"apiVersion": MUTATING_VERSION, "metadata": metadata}
+            yield {**header, "kind": "MutatingAdmissionPolicy", "spec": restriction.mutating}
+            yield {**header, "kind": "MutatingAdmissionPolicyBinding", "spec": binding}
+
 
 FEATURE_FLAG = "--feature-gates=MutatingAdmissionPolicy=true"
 """Kubernetes 1.34 has these policies as a beta feature, which is off by default."""
@@ -28,10 +102,10 @@ TEST_WRITE = "/api/v1/namespaces/kube-system/configmaps/coredns?dryRun=All"
 def prepare_api_server(cluster: Cluster) -> list[str]:
     """Write the configuration of a strict API server, and return its additional flags."""
     file = cluster.folder / "admission.json"
-    file.write_text(json.dumps(strict_restrictions.create_admission_configuration(), indent=1))
+    file.write_text(json.dumps(_create_admission_configuration(), indent=1))
     return [
         f"--admission-control-config-file={file}",
-        f"--runtime-config={strict_restrictions.MUTATING_VERSION}=true",
+        f"--runtime-config={MUTATING_VERSION}=true",
         FEATURE_FLAG,
     ]
 
@@ -44,14 +118,14 @@ def has_strict_api_server(cluster: Cluster) -> bool:
 
 def install(cluster: Cluster) -> None:
     """Create the admission policies and the DNS cache, and wait until the policies are in effect."""
-    for manifest in (*strict_restrictions.create_policies(), *create_cache_objects(cluster)):
+    for manifest in (*_create_policies(), *create_cache_objects(cluster)):
         lab_api.apply(cluster, manifest)
     lab_processes.wait_for_programs(cluster, lambda: _is_protected(cluster), "the protection of kube-system", {})
 
 
 def remove(cluster: Cluster) -> None:
     """Delete the admission policies and the DNS cache."""
-    for manifest in strict_restrictions.create_policies():
+    for manifest in _create_policies():
         lab_api.delete(cluster, manifest)
     lab_processes.wait_for_programs(cluster, lambda: not _is_protected(cluster), "write access to kube-system", {})
     for manifest in create_cache_objects(cluster):
@@ -75,7 +149,7 @@ UPSTREAM_HOST = "0.11"
 def create_cache_objects(cluster: Cluster) -> list[dict[str, Any]]:
     """Return the cache's Kubernetes objects."""
     text = Template(CACHE_MANIFESTS.read_text()).substitute(
-        local_address=strict_restrictions.get_cache_address(),
+        local_address=get_cache_address(),
         dns_address=component_configs.dns_address(cluster),
         upstream_address=f"{cluster.service_prefix}.{UPSTREAM_HOST}",
         image=lab_images.COREDNS,

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 from meshkit.lab import component_configs, lab_api, lab_network
 from meshkit.lab.lab_processes import run
-from meshkit.lab.strict import strict_restrictions
+from meshkit.lab.strict import strict_profile
 from meshkit.lab.topology import HOST_ADDRESS, POD_RANGES, Cluster, Node
 from meshkit.lab.traffic.nftables import Chains, format_set
 from meshkit.lab.traffic.policy_rules import Pod, accept_own_packets
@@ -98,7 +98,7 @@ def create_nat(node: Node, settings: Settings) -> Chains:
     """Return the rules of a node. Pods that other clusters can reach directly, as through a VPN, need no port."""
     if not settings.strict:
         return {}
-    nat = strict_restrictions.get_nat()
+    nat = strict_profile.get_nat()
     nearby = format_set((node.cluster.node_cidr, HOST_ADDRESS))
     reserve = f"update @used_ports {{ {NAT_PORT} timeout {nat.opening_s}s }} accept"
     hold = f"update @used_ports {{ {NAT_PORT} timeout {nat.hold_s}s }} accept"
@@ -125,6 +125,6 @@ def create_dns_redirects(cluster: Cluster, settings: Settings) -> Chains:
     """Return a node's rules that send queries to its cache. So pods use the cache without a restart."""
     if not settings.strict:
         return {}
-    addresses = format_set((component_configs.dns_address(cluster), strict_restrictions.get_cache_address()))
+    addresses = format_set((component_configs.dns_address(cluster), strict_profile.get_cache_address()))
     rules = [f"ip daddr {addresses} {protocol} dport 53 redirect" for protocol in ("udp", "tcp")]
     return {"nat_prerouting": rules, "nat_output": rules}

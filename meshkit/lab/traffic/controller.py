@@ -17,7 +17,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest
 from meshkit.lab import cluster_registry, component_configs, isolation, lab_api, lab_node
-from meshkit.lab.strict import strict_restrictions
+from meshkit.lab.strict import strict_profile
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.traffic import api_path, cloud_rules, lab_load_balancers, nftables, policy_rules, traffic_settings
 from meshkit.lab.traffic.lab_load_balancers import LoadBalancers
@@ -116,7 +116,7 @@ class Controller:
         objects = self._objects
         namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in objects["namespaces"]}
         running = policy_rules.find_pods(objects["pods"], state.addresses)
-        port_limit = strict_restrictions.get_port_limit() if state.settings.strict else None
+        port_limit = strict_profile.get_port_limit() if state.settings.strict else None
         view = policy_rules.Cluster(objects["policies"], running, namespaces, port_limit)
         cluster_tables = {
             "firewall": cloud_rules.create_api_firewall(self._cluster, state.settings),

@@ -1,7 +1,8 @@
 """Forward packets between lab clusters and nodes, with the properties of each link.
 
-One process reads the tun devices of all clusters, and acts as the router between them. ``wan_control.py`` connects
-clusters and changes links with requests over a Unix socket. Each request is one line of JSON.
+One process reads the tun devices of all clusters, and acts as the router between them. Like a router, it decrements
+the TTL of each IPv4 packet, and answers with ICMP errors (RFC 792 and RFC 1191). ``wan_control.py`` connects clusters
+and changes links with requests over a Unix socket. Each request is one line of JSON.
 
 Packets inside a cluster normally stay in the kernel. While a link of a node or its zone has other properties than the
 defaults, all packets of that node take a detour through this process.
@@ -15,6 +16,7 @@ import json
 import os
 import select
 import socket
+import struct
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -27,9 +29,78 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.lab import topology
 from meshkit.lab.topology import EVERYTHING, Cluster, Node, Place
-from meshkit.lab.wan import ip_packets, tun_devices
+from meshkit.lab.wan import tun_devices
 from meshkit.lab.wan.tun_devices import Tun
 from meshkit.lab.wan.wan_links import Direction, Link, LinkChange, PacketQueue
+
+HEADER = 20
+VERSION_4 = 4
+ICMP = 1
+TIME_EXCEEDED = 11
+UNREACHABLE = 3
+FRAGMENTATION_NEEDED = 4
+QUOTED = 8
+"""Number of bytes after a dropped packet's IP header that an ICMP error includes (RFC 792)."""
+
+ROUTER = socket.inet_aton("10.99.0.253")
+"""Address of the emulated router. traceroute shows it as the only hop between clusters."""
+
+
+def is_ipv4(packet: bytes) -> bool:
+    """Return whether a packet has a complete IPv4 header."""
+    return len(packet) >= HEADER and packet[0] >> 4 == VERSION_4
+
+
+def get_source(packet: bytes) -> bytes:
+    """Return a packet's source address as four bytes."""
+    return packet[12:16]
+
+
+def get_destination(packet: bytes) -> bytes:
+    """Return a packet's destination address as four bytes."""
+    return packet[16:20]
+
+
+def decrement_ttl(packet: bytes) -> bytes | None:
+    """Return the packet with a decremented TTL and a new checksum (RFC 1624), or None if the TTL expired."""
+    ttl = packet[8]
+    if ttl <= 1:
+        return None
+    total = (packet[10] << 8 | packet[11]) + 0x100
+    total = (total & 0xFFFF) + (total >> 16)
+    return packet[:8] + bytes((ttl - 1, packet[9], total >> 8, total & 0xFF)) + packet[12:]
+
+
+def time_exceeded(packet: bytes) -> bytes | None:
+    """Return the ICMP error for an expired TTL."""
+    return _create_icmp_error(packet, kind=TIME_EXCEEDED, code=0, rest=0)
+
+
+def fragmentation_needed(packet: bytes, mtu: int) -> bytes | None:
+    """Return the ICMP error for a packet that is larger than the link's MTU (RFC 1191)."""
+    return _create_icmp_error(packet, UNREACHABLE, FRAGMENTATION_NEEDED, mtu)
+
+
+def _create_icmp_error(packet: bytes, kind: int, code: int, rest: int) -> bytes | None:
+    """Return an ICMP error about a packet, or None if the packet is itself an ICMP error (RFC 1122)."""
+    length = (packet[0] & 15) * 4
+    if packet[9] == ICMP and len(packet) > length and packet[length] in (UNREACHABLE, TIME_EXCEEDED):
+        return None
+    body = struct.pack("!BBHI", kind, code, 0, rest) + packet[: length + QUOTED]
+    body = body[:2] + struct.pack("!H", checksum(body)) + body[4:]
+    head = struct.pack("!BBHHHBBH4s4s", 0x45, 0, HEADER + len(body), 0, 0, 64, ICMP, 0, ROUTER, get_source(packet))
+    return head[:10] + struct.pack("!H", checksum(head)) + head[12:] + body
+
+
+def checksum(data: bytes) -> int:
+    """Return the internet checksum (RFC 1071)."""
+    if len(data) % 2:
+        data += b"\0"
+    total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))
+    total = (total & 0xFFFF) + (total >> 16)
+    total += total >> 16
+    return ~total & 0xFFFF
+
 
 Pair = tuple[str, str]
 Ranges = tuple[tuple[int, int], ...]
@@ -146,20 +217,20 @@ class Forwarder:
             packet = tun.read()
             if not packet:
                 return
-            if ip_packets.is_ipv4(packet):
+            if is_ipv4(packet):
                 forward(packet)
 
     def _route(self, name: str, packet: bytes) -> None:
         """Forward a packet to the cluster that owns its destination address. Drop packets with a forged source."""
-        if self._find_owner(ip_packets.source(packet)) != name:
+        if self._find_owner(get_source(packet)) != name:
             return
-        target = self._find_owner(ip_packets.destination(packet))
+        target = self._find_owner(get_destination(packet))
         direction = self._directions.get((name, target or ""))
         if target is None or direction is None:
             return
-        forwarded = ip_packets.decrement_ttl(packet)
+        forwarded = decrement_ttl(packet)
         if forwarded is None:
-            self._reply(self._tuns[name], direction, ip_packets.time_exceeded(packet))
+            self._reply(self._tuns[name], direction, time_exceeded(packet))
         elif len(packet) > direction.link.mtu:
             self._drop_large(self._tuns[name], direction, packet)
         else:
@@ -168,7 +239,7 @@ class Forwarder:
     def _pass(self, node: Node, rules: Sequence[Rule], packet: bytes, *, is_outbound: bool) -> None:
         """Forward a packet to the other end of a node's detour."""
         source, target = self._detours[node] if is_outbound else reversed(self._detours[node])
-        peer = ip_packets.destination(packet) if is_outbound else ip_packets.source(packet)
+        peer = get_destination(packet) if is_outbound else get_source(packet)
         direction = choose_direction(rules, peer, is_outbound=is_outbound)
         if direction is None:
             target.write(packet)
@@ -184,7 +255,7 @@ class Forwarder:
         """Drop a packet that exceeds the link's MTU. Notify the sender, unless the link is an MTU black hole."""
         # Most networks between clouds don't fragment packets, even if DF is not set.
         if not direction.link.mtu_blackhole:
-            self._reply(tun, direction, ip_packets.fragmentation_needed(packet, direction.link.mtu))
+            self._reply(tun, direction, fragmentation_needed(packet, direction.link.mtu))
 
     def _reply(self, tun: Tun, direction: Direction, packet: bytes | None) -> None:
         """Send an ICMP error without delay. Do nothing if ``packet`` is None or the link is cut."""

@@ -19,7 +19,7 @@ from meshkit.probes.outages import outage_texts
 from meshkit.probes.outages.outage_records import Outage
 from meshkit.report.formatting import NOTHING, count, format_difference, format_duration, format_share
 from meshkit.report.html.markup import Content, Markup, tag
-from meshkit.report.probes.probe_text_tables import BROKEN, QUANTILES
+from meshkit.report.probes.probe_text import BROKEN, QUANTILES
 
 STEPS = 7
 """Number of latency colors in style.css."""

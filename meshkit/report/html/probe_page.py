@@ -51,15 +51,16 @@ from meshkit.report.html.markup import (
     table,
     tag,
 )
-from meshkit.report.probes import probe_text_tables
-from meshkit.report.probes.probe_remarks import list_problems, summarize
-from meshkit.report.probes.probe_text_tables import (
+from meshkit.report.probes import probe_text
+from meshkit.report.probes.probe_text import (
     BROKEN,
     QUANTILES,
     UNHEALTHY,
     choose_main,
     describe_layers,
     get_clock,
+    list_problems,
+    summarize,
 )
 
 DENSE = 14
@@ -96,7 +97,7 @@ def as_html(report: ProbeReport) -> str:
         [badge(mark, summarize(report)), facts(_facts(report))],
         section("Outages", list_outages(report)),
         section("Problems", findings(problems)),
-        section("Error budgets", table(*probe_text_tables.as_budget_table(report))),
+        section("Error budgets", table(*probe_text.as_budget_table(report))),
         section("Latency", create_matrix(report, anchors)) if anchors else None,
         section("Pairs", tag("div", buttons, class_="tools"), list_pairs(report, anchors)) if anchors else None,
         section("Failures", list_failures(report)),

@@ -10,7 +10,7 @@ from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS, format_one_line
 from meshkit.report.formatting import NOTHING, Table, format_duration, format_share, format_time
 from meshkit.report.live_view import BROKEN, LiveView
-from meshkit.report.probes.probe_text_tables import choose_main, mark_agent
+from meshkit.report.probes.probe_text import choose_main, mark_agent
 
 BARS = "▁▂▃▄▅▆▇█"
 LAST_WINDOWS = 20

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from urllib.parse import quote
 
-from meshkit.report import request_output, traffic_output
+from meshkit.report import traffic_output
 from meshkit.report.formatting import count
 from meshkit.report.html.markup import Content, Markup, section, sign, table, tag
 from meshkit.report.traffic_output import Group, is_failing, sort_flows
@@ -80,7 +80,7 @@ def requests_view(service: str, period: str, found: RequestReport | str) -> Mark
         content = tag("p", found, class_="card notice")
     else:
         rows = [
-            _create_request_row(request) for _, request in reversed(request_output.list_requests(found)[-MAX_ROWS:])
+            _create_request_row(request) for _, request in reversed(traffic_output.list_requests(found)[-MAX_ROWS:])
         ]
         more = _show_command(found.services[0].service, period) if rows else None
         content = [_summarize(found), section("Newest requests", table(REQUEST_COLUMNS, rows), more)]
@@ -94,24 +94,24 @@ def _show_command(service: str, period: str) -> Markup | None:
 
 def _summarize(found: RequestReport) -> Markup:
     has_requests = any(each.requests for each in found.services)
-    summaries = [tag("p", tag("b", line) if has_requests else line) for line in request_output.describe(found)]
-    missing = [tag("p", sign("?"), f" {line}") for line in request_output.describe_missing(found)]
+    summaries = [tag("p", tag("b", line) if has_requests else line) for line in traffic_output.describe_requests(found)]
+    missing = [tag("p", sign("?"), f" {line}") for line in traffic_output.describe_missing(found)]
     return tag("div", summaries, missing, [fix(hint) for hint in found.hints], class_="card found")
 
 
 def _create_request_row(request: RecordedRequest) -> list[Content]:
-    time, outcome, status, duration, target = request_output.format_cells(request)
+    time, outcome, status, duration, target = traffic_output.format_cells(request)
     return [
         time,
         tag("b", outcome, class_="warn" if request.outcome == SLOW else "bad"),
         status,
         duration,
-        _create_cell(target, f"port {request_output.get_port(request)}", *request_output.list_notes(request)),
-        _create_cell(request_output.format_caller(request), request.caller_node and f"node {request.caller_node}"),
-        _create_cell(request_output.format_pod(request), request.node and f"node {request.node}"),
-        _create_cell(request.reason, request_output.format_hops(request)),
+        _create_cell(target, f"port {traffic_output.get_port(request)}", *traffic_output.list_notes(request)),
+        _create_cell(traffic_output.format_caller(request), request.caller_node and f"node {request.caller_node}"),
+        _create_cell(traffic_output.format_pod(request), request.node and f"node {request.node}"),
+        _create_cell(request.reason, traffic_output.format_hops(request)),
     ]
 
 
 def _create_cell(text: str, *notes: str) -> Content:
-    return [request_output.escape(text), *(tag("small", request_output.escape(each)) for each in notes if each)]
+    return [traffic_output.escape(text), *(tag("small", traffic_output.escape(each)) for each in notes if each)]

@@ -9,7 +9,7 @@ import pytest
 from linux_only import needs_linux, require_programs, require_root
 from meshkit.lab import lab_network
 from meshkit.lab.lab_processes import run, wait_until
-from meshkit.lab.strict import strict_restrictions
+from meshkit.lab.strict import strict_profile
 from meshkit.lab.topology import Cluster
 from meshkit.lab.traffic import cloud_rules, nftables
 from meshkit.lab.traffic.traffic_settings import Settings
@@ -71,9 +71,7 @@ def test_closed_connections_hold_the_64_ports_of_one_destination(node):
 
 
 def test_port_is_free_after_its_hold_time(node, monkeypatch):
-    monkeypatch.setattr(
-        strict_restrictions, "get_nat", lambda: strict_restrictions.Nat(ports=1, opening_s=30, hold_s=1)
-    )
+    monkeypatch.setattr(strict_profile, "get_nat", lambda: strict_profile.Nat(ports=1, opening_s=30, hold_s=1))
     load(node)
     assert count_opened(node, OTHER, 443, 1) == 1
     wait_until(lambda: not cloud_rules.count_used_ports(node), 20, "a free port")
