@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from image_files import ROOT, list_context, list_instructions, read_arguments
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import downloads
 
 

@@ -14,7 +14,7 @@ from meshkit import Fleet
 from meshkit.base.errors import DeadlineError
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import cluster_registry, lab_processes
 
 SHOP = "outages"

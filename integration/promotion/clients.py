@@ -17,7 +17,7 @@ from unattended.calls import CallLog
 
 from meshkit.base.errors import DeadlineError
 from meshkit.base.kubernetes import MANAGED
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import cluster_registry
 from meshkit.mesh.consul.server_rules import SERVER_LABELS
 

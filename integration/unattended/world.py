@@ -17,7 +17,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import has_condition
 from meshkit.clusters.backends.kube_client import KubeClient
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import cluster_registry, lab_api
 
 UNAVAILABLE = (MeshkitError, OSError, HTTPException, AssertionError)

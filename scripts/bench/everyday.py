@@ -19,7 +19,7 @@ from bench.traffic import Pod
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab.lab_processes import wait_until
 
 PARTS = ("new_export", "failing_pod", "replaced_pods")

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import mesh_images
 
 SERVER = "server"

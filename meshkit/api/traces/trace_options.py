@@ -16,7 +16,7 @@ from meshkit.base.config import units
 from meshkit.base.errors import UsageError
 from meshkit.base.files import inputs
 from meshkit.base.files import inputs as input_files
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.trace.common.user_headers import MAX_BYTES, Headers, parse_headers
 from meshkit.diagnosis.trace.plain.plain_arguments import TraceOptions, Via
 

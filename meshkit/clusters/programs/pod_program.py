@@ -1,7 +1,5 @@
 """Pack a program into a zip archive that Python 3.11 or later can run, so that it needs no image of its own.
 
-``DEFAULT_IMAGE`` runs the programs, and any image with such a Python can replace it.
-
 A ``Program`` lists modules of meshkit, and libraries. The libraries come from meshkit's own copy, so they don't depend
 on the installed versions. ``build-system.requires`` in pyproject.toml pins them, and scripts/build_hook.py writes
 the copy. A pod that meshkit creates mounts the archive from a ConfigMap. Any other container gets it through exec.
@@ -26,16 +24,6 @@ from zipfile import BadZipFile
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Execution, Kube, Manifest
 from meshkit.clusters.programs import zip_archives
-
-PYTHON = "library/python:3.13.17-slim-trixie"
-"""The image's name in Docker Hub and in a mirror. A test keeps the tag equal to that in mesh/consul/versions.toml.
-
-Take a new tag from library/python in github.com/docker-library/official-images. A digest would exclude mirrors that
-store only some architectures.
-"""
-
-DEFAULT_IMAGE = f"docker.io/{PYTHON}"
-
 
 LIBRARIES_PATH = Path(__file__).with_name("libraries.zip")
 INSTALL_HINT = "install meshkit again. In a checkout with a .venv, run: scripts/setup --python"

@@ -19,7 +19,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE, Program
+from meshkit.clusters.programs.pod_program import Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.diagnosis.connectivity.pod.download_program import PORT, Response
 from meshkit.mesh.federation import datacenter_values

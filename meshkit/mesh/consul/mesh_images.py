@@ -14,7 +14,7 @@ from typing import Any
 from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import EnvoyRole, EnvoyState
-from meshkit.clusters.programs.pod_program import PYTHON
+from meshkit.clusters.programs.python_image import PYTHON
 from meshkit.mesh.consul import versions
 from meshkit.mesh.consul.common_values import Values
 from meshkit.mesh.consul.consul_names import SERVER_CONTAINER

@@ -11,7 +11,7 @@ from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, COLLECTOR, COLLECTOR_SELECTOR
 from meshkit.probes.node_control import node_agents, node_selection

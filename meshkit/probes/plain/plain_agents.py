@@ -24,7 +24,7 @@ from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.pod_problems import PodError, PodRules
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT

@@ -21,7 +21,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE, RUNTIME, Program
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.clusters.protected_objects import CRD
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation import datacenter_values

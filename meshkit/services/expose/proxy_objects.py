@@ -23,7 +23,8 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.pod.pod_kubernetes import ACCOUNT
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE, RUNTIME, Program
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.expose import proxy_config

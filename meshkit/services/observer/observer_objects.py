@@ -16,7 +16,8 @@ from meshkit.base.model.observer_protocol import LABELS, NAME, NAMESPACE, ON_CAL
 from meshkit.base.pod import keeper_addresses
 from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.programs import pod_specs
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE, RUNTIME, Program
+from meshkit.clusters.programs.pod_program import RUNTIME, Program
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.probes.pod.expected_exposures import INDEX

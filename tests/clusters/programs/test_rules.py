@@ -23,7 +23,7 @@ from fakes.federation import FakeFederation, described, officially
 from fakes.kube import FakeCluster
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture import capture_container
 from meshkit.diagnosis.connectivity import scratch_namespace
 from meshkit.diagnosis.trace.plain.collect import source_access

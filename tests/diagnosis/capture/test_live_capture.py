@@ -18,7 +18,7 @@ from meshkit.base.errors import ConflictError, DeadlineError, ForbiddenError, Me
 from meshkit.clusters.backends import kube_errors
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.programs.ephemeral_containers import MAX_ATTEMPTS
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.diagnosis.capture import capture_container, live_capture
 from meshkit.diagnosis.capture.capture_session import CaptureSession, Result
 from meshkit.diagnosis.capture.live_capture import Capture

@@ -18,7 +18,7 @@ import yaml
 from fakes.federation import described, officially
 from meshkit.base.model.changes import UpgradeTarget
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.lab import lab_images, toolchain
 from meshkit.mesh.consul import mesh_images, versions
 from meshkit.mesh.federation.charts.official import chart_versions

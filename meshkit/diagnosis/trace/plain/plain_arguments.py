@@ -12,7 +12,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import is_address
 from meshkit.base.protocols.urls import OVER_UDP, SCHEMES, ServerUrl, parse_url
 from meshkit.base.redaction import shorten
-from meshkit.clusters.programs.pod_program import DEFAULT_IMAGE
+from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 
 Via = Literal["auto", "ephemeral", "stand-in", "objects"]
 DEFAULT_PORTS = {"http": 80, "https": 443, "h2c": 80, "h2": 443, "grpcs": 443}
