@@ -54,8 +54,8 @@ DOCUMENTS = {
     "status": "report/status_output.py",
     "trace": "report/trace_output.py:as_json report/trace_output.py:finding_as_json "
     "diagnosis/trace/engine/trace_result.py:HopResult",
-    "traffic": "report/traffic_output.py",
-    "upgrade": "report/plan_output.py",
+    "traffic": "report/traffic_output.py:as_json report/traffic_output.py:flow_as_json",
+    "upgrade": "report/plan_output.py:upgrade_as_json",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",
     "/health": "probes/pod/agent_pages.py:health",
     "/recent": "probes/pod/agent_pages.py:recent probes/pod/recent_results.py:COLUMNS",
