@@ -38,7 +38,7 @@ from meshkit.mesh.consul.capabilities import CAPABILITIES
 from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml import mesh_schema
 from meshkit.mesh.federation.mesh_yaml.mesh_template import template
-from meshkit.probes.specs import probe_fields, probe_schema
+from meshkit.probes.specs import probe_schema
 from meshkit.report.trace_output import as_text
 
 ROOT = Path(__file__).parent.parent
@@ -194,7 +194,7 @@ def _show_default(key: str, field: FieldInfo) -> str:
 def _render_mechanisms(_: str) -> str:
     lines = ["| Probe | Fields |", "|---|---|"]
     for name in probe_schema.MECHANISMS:
-        fields = probe_fields.create_schema(name).model_fields.items()
+        fields = probe_schema.create_schema(name).model_fields.items()
         lines.append(f"| `{name}` | {', '.join(f'`{key}`' + ' (required)' * f.is_required() for key, f in fields)} |")
     return "\n".join(lines) + "\n"
 

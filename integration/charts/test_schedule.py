@@ -9,9 +9,9 @@ import pytest
 
 from charts.rendering import find, get_error, helm, meshkit_values, render, schedule_values, with_value
 from meshkit.base.files import formats
-from meshkit.probes import packed_schedule, probe
+from meshkit.probes import probe
 from meshkit.probes.control.schedule_release import wrap_values
-from meshkit.probes.pod import agent_config
+from meshkit.probes.pod import agent_config, agent_schedule
 
 CHART = "mesh-probe-schedule"
 
@@ -38,15 +38,15 @@ def test_charts_write_current_format_versions() -> None:
 
 
 def test_compressed_schedule_has_same_documents_and_newest_format(monkeypatch) -> None:
-    monkeypatch.setattr(packed_schedule, "MAX_PLAIN_BYTES", 0)
+    monkeypatch.setattr(agent_schedule, "MAX_PLAIN_BYTES", 0)
     values = schedule_values("aks")
 
     plain, packed = (find(render(CHART, each), "ConfigMap", CHART) for each in (values, wrap_values(values).values))
 
     assert "data" not in packed
     assert packed["metadata"]["annotations"].items() >= formats.SCHEDULE.annotations.items()
-    for key in (packed_schedule.PROBES, packed_schedule.WANTED):
-        assert json.loads(packed_schedule.read(packed, key)) == json.loads(plain["data"][key])
+    for key in (agent_schedule.PROBES_KEY, agent_schedule.WANTED_KEY):
+        assert json.loads(agent_schedule.read_document(packed, key)) == json.loads(plain["data"][key])
 
 
 def test_empty_schedule_is_valid() -> None:

@@ -7,7 +7,7 @@ from ports import reserve_port
 
 from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE, Place
 from meshkit.services.exports.pod.export_documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
-from meshkit.services.exports.pod.export_merge import merge
+from meshkit.services.exports.pod.export_entries import merge
 
 
 class ExportedMesh(Mesh):

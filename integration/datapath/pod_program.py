@@ -70,7 +70,7 @@ def main():
         if "siblings" in fields:
             set_siblings(fields.pop("siblings"))
         if "collector_cluster" in fields:
-            import_module(f"{PACKAGE}.envoy_tracing").CLUSTER_SETTINGS.update(fields.pop("collector_cluster"))
+            import_module(f"{PACKAGE}.envoy_telemetry").CLUSTER_SETTINGS.update(fields.pop("collector_cluster"))
         server.agent.state.update_view(**fields)
 
 

@@ -9,8 +9,8 @@ from datapath.sockets import Balancer
 from datapath.web_pods import run_pods
 from ports import reserve_port
 
-from meshkit.services.expose.pod.hop_series import REFUSED, RESET, SILENT
 from meshkit.services.expose.pod.hop_tester import POD_SHARE
+from meshkit.services.expose.pod.status_page import REFUSED, RESET, SILENT
 
 COUNT = 20
 CROSSING = 4

@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace import TracerProvider, sampling
 from ports import reserve_port
 
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
-from meshkit.services.expose.pod.envoy_tracing import MAX_EXPORTS
+from meshkit.services.expose.pod.envoy_telemetry import MAX_EXPORTS
 
 OTHERS = {"Host": "web", "User-Agent": "secret", "x-request-id": "11111111-2222-4333-8444-555555555555"}
 

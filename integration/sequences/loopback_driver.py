@@ -25,7 +25,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.exports.pod.export_reconciler import Reconciler
 from meshkit.services.exports.pod.watched_objects import WATCHES
-from meshkit.services.expose import desired_exposures, proxy_config, proxy_ports
+from meshkit.services.expose import desired_exposures, proxy_config, served_services
 from meshkit.services.expose.planning import exposure_objects, site_configs
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
 
@@ -117,7 +117,7 @@ class LoopbackDriver:
                 callers=tuple(Place(cluster, team.name) for cluster in wanted.callers),
                 allowed=(BYSTANDER,) if wanted.allows_bystander else (),
             )
-            changed.append(replace(new, ports=proxy_ports.assign(known, old, ports, new)))
+            changed.append(replace(new, ports=served_services.assign_proxy_ports(known, old, ports, new)))
         self._federation = replace(self._federation, exposures=tuple(sorted(changed, key=lambda each: each.name)))
 
     def _run_controller(self, name):

@@ -22,8 +22,8 @@ from lab_clusters import FIRST, PAIR, SECOND, service
 from strict.kubelets import COUNT_INSTANCES, list_runs, wait_for_eviction
 
 from meshkit.mesh.consul import consul_names
-from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
+from meshkit.probes.pod import agent_schedule
 from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER
 
 pytestmark = pytest.mark.lab
@@ -181,7 +181,7 @@ def test_largest_schedule_does_not_evict_mesh_probe(clusters, tmp_path):
 
     run(clusters, "probe", "schedule", "-f", str(file), "--yes")
     stored = clusters.get(FIRST, "-n", "consul", "configmap", "mesh-probe-schedule")
-    assert len(packed_schedule.read(stored, packed_schedule.PROBES)) > 13 << 20
+    assert len(agent_schedule.read_document(stored, agent_schedule.PROBES_KEY)) > 13 << 20
     wait_for(has_results, "results of the large schedule")
     wait_for_eviction(clusters, FIRST, "shop")
 

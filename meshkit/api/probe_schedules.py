@@ -18,14 +18,7 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.federation_lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import (
-    agent_reader,
-    nearby_namespaces,
-    probe_credentials,
-    run_warnings,
-    schedule_release,
-    webhooks,
-)
+from meshkit.probes.control import agent_reader, probe_credentials, run_warnings, schedule_release, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe_spec import ScheduleSpec
@@ -78,7 +71,7 @@ def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> N
     wanted = spec.entries
     caller.say(formatting.table(schedule_formats.COLUMNS, schedule_formats.get_rows(wanted)))
     caller.say(schedule_formats.describe_load(wanted, names))
-    caller.say(nearby_namespaces.describe_namespaces(spec.nearby))
+    caller.say(schedule_release.describe_namespaces(spec.nearby))
     caller.say(schedule_formats.describe_webhook(spec.webhook))
     for text in schedule_formats.describe_secrets(wanted):
         caller.say(text)

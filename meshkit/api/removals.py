@@ -31,7 +31,7 @@ from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.removal import datacenter_removal, leftovers, teardown
 from meshkit.report.plan_output import describe_change
 from meshkit.services.exports import export_reader, export_removal
-from meshkit.services.expose import desired_exposures, proxy_index, proxy_installation, proxy_updates
+from meshkit.services.expose import desired_exposures, proxy_installation, proxy_updates
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.observer import observer_installation
 
@@ -187,7 +187,7 @@ def _plan_services(
     context: Context, cleared: Sequence[Datacenter], others: Collection[Place] = (), *, dry_run: bool
 ) -> StepResult:
     """Return what happens to the Services in these clusters and other namespaces. Before a real run, also show it."""
-    listed, _ = context.try_each(partial(proxy_index.read, context), cleared)
+    listed, _ = context.try_each(partial(proxy_installation.read_index, context), cleared)
     places = {*others, *(place for found in listed.values() for place in found)}
     changes = proxy_updates.describe_removal(context, places)
     if changes and not dry_run:

@@ -182,7 +182,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
 
     Example: meshkit expose list --output json
     """
-    from meshkit.diagnosis.health import exposure_list_problems
+    from meshkit.diagnosis.health import exposure_checks
     from meshkit.report import status_output
 
     found = federation.mesh().exposures()
@@ -196,7 +196,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
         names = [name for each in found for name in {each.name, each.hostname}]
         rows = [_create_row(each, is_ambiguous=names.count(each.hostname) > 1) for each in found]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
-        if problems := exposure_list_problems.select([problem for each in found for problem in each.problems]):
+        if problems := exposure_checks.select_for_list([problem for each in found for problem in each.problems]):
             console.print_text("\n".join(status_output.describe_problems(problems)))
 
 

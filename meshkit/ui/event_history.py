@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from meshkit.clusters.backends.client_protocols import Manifest
-from meshkit.diagnosis.support.cluster_files import get_last_time
+from meshkit.diagnosis.support.bundle_collection import get_last_time
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.outages import outage_texts
 from meshkit.ui.live_overview import Overview

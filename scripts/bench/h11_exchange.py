@@ -11,8 +11,7 @@ from typing import Any
 import h11
 
 from meshkit.base.protocols.http1_parser import HEAD_LIMIT, Headers
-from meshkit.probes.mechanisms.http_request import HttpRequest
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpRequest, HttpResponse
 from meshkit.probes.mechanisms.probe_connections import ByteStream
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample

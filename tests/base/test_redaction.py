@@ -24,7 +24,7 @@ from meshkit.diagnosis.support.bundle_content import Redactor
 from meshkit.lab import lab_processes
 from meshkit.mesh.pki.secret_types import Token
 from meshkit.probes import reasons
-from meshkit.probes.mechanisms import http_request
+from meshkit.probes.mechanisms import http_messages
 from meshkit.ui.world import World
 
 VALUES = st.lists(st.text("ab-", min_size=MIN_SECRET_LENGTH, max_size=20), min_size=1)
@@ -135,7 +135,10 @@ OTHER_CUTS = {
     ("base/pod/pod_http.py", "' '.join(text.split())"): "it has removed the request's only secret",
     ("provision/tofu.py", "done.problem.splitlines()"): "each line is a whole error",
     ("report/release_output.py", "started"): "a time",
-    ("diagnosis/trace/plain/corefile.py", "text[start:brace.start()]"): "it parses the line with a block's zones",
+    (
+        "diagnosis/trace/plain/collect/dns_readings.py",
+        "text[start:brace.start()]",
+    ): "it parses the line with a block's zones",
     ("base/yaml/yaml_loader.py", "text"): "it detects the encoding",
 }
 
@@ -218,7 +221,7 @@ def test_details_of_probes_have_no_part_of_secret():
     assert "QZX" not in reasons.format_one_line(f"{'.' * 185} {CANARY}")
     assert "QZX" not in reasons.quote_start(f"{'.' * 30} {CANARY}".encode(), 40)
     with pytest.raises(ValueError, match="does not start with") as raised:
-        http_request.parse_url(f"ftp://user:{CANARY * 5}@example.test/")
+        http_messages.parse_url(f"ftp://user:{CANARY * 5}@example.test/")
     assert "QZX" not in str(raised.value)
 
 

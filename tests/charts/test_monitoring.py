@@ -195,6 +195,6 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    files = ("agent_daemon.py", "live_expectations.py", "agent_metrics.py", "node_collector.py")
+    files = ("agent_daemon.py", "live_results.py", "agent_metrics.py", "node_collector.py")
     daemon = "".join(Path(peer_results.__file__).with_name(name).read_text() for name in files)
     return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))

@@ -19,7 +19,7 @@ from meshkit.diagnosis.connectivity import scratch_namespace
 from meshkit.diagnosis.connectivity.connectivity_results import Outcome
 from meshkit.diagnosis.connectivity.pod import download_program
 from meshkit.diagnosis.connectivity.scratch_namespace import NAMESPACE, REF
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies
 from meshkit.mesh.federation import runner
 from meshkit.probes.control import agent_runs
 from meshkit.probes.evaluation.probe_summary import Summary
@@ -86,8 +86,8 @@ def federate(world, meshkit, monkeypatch, tmp_path):
         monkeypatch.setattr(
             exposure_verification, "_test", lambda _, __, imports: (dict.fromkeys(imports, made.isolation), "")
         )
-        monkeypatch.setattr(proxy_connections, "connect", made.connect)
-        monkeypatch.setattr(proxy_connections, "connect_to_applications", made.connect_to_applications)
+        monkeypatch.setattr(namespace_proxies, "connect", made.connect)
+        monkeypatch.setattr(namespace_proxies, "connect_to_applications", made.connect_to_applications)
         monkeypatch.setattr(exposed_tracer, "Trace", lambda *_: lambda: made.mesh)
         return made
 

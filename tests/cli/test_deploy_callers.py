@@ -10,7 +10,7 @@ from fakes.releases import NAMES, FakeReleases, FakeTraffic
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
-from meshkit.services.rollouts import caller_limits
+from meshkit.services.rollouts import release_exposures
 
 OPEN = {"service": "backend"}
 CLOSED = OPEN | {"allowNamespaces": []}
@@ -84,7 +84,7 @@ def test_closed_service_can_not_become_load_balancer(fleet):
 
 def test_load_balancer_that_earlier_version_has_restricted_only_warns(fleet, meshkit, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(caller_limits, "check", lambda *_: None)
+        earlier.setattr(release_exposures, "check_caller_limits", lambda *_: None)
         fleet.deploy("1", values=BALANCED, expose=[CLOSED])
     fleet.write("2", values=BALANCED, expose=[CLOSED])
     result = meshkit("deploy", "-f", "app.yaml", "--yes")

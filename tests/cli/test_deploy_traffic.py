@@ -12,7 +12,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.services.expose import traffic_meter
 from meshkit.services.expose.planning.exposure_objects import is_own
 from meshkit.services.expose.pod.proxy_names import NO_PODS, REFUSED, RULES
-from meshkit.services.rollouts.valves import Valves
+from meshkit.services.rollouts.mesh_traffic import Valves
 
 EXPOSE, DEPLOY, ROLLBACK = [{"service": "backend"}], "deploy -f app.yaml --yes", "deploy rollback backend --yes"
 QUICK = {"steps": [50], "gate": {"duration": "0s", "minRequests": 5, "timeout": "5s"}}

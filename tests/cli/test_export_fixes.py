@@ -19,7 +19,7 @@ from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.engine.trace_result import PathService
 from meshkit.diagnosis.trace.exposed.collect import exposure_survey
 from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH
-from meshkit.diagnosis.trace.plain import plain_findings
+from meshkit.diagnosis.trace.plain import plain_diagnosis
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Leg
@@ -70,9 +70,11 @@ def test_no_fix_of_an_export_has_a_generated_name(world):
 def test_no_fix_of_a_plain_trace_names_the_generated_service(monkeypatch):
     service = {"spec": {"selector": PROXY_LABELS}}
     backend = replace(BACKEND, namespace=SHARED_NAMESPACE, name="web-shop-0123abcd", service=service)
-    monkeypatch.setattr(plain_findings, "PLAIN_PATH", detect_all(plain_findings.PLAIN_PATH))
-    found = plain_findings.find_causes(PlainEvidence("path", "eks", POD, Target(f"web.{ZONE}", 80), first=Leg(backend)))
-    assert len(found) == len(plain_findings.PLAIN_CAUSES)
+    monkeypatch.setattr(plain_diagnosis, "PLAIN_PATH", detect_all(plain_diagnosis.PLAIN_PATH))
+    found = plain_diagnosis.find_causes(
+        PlainEvidence("path", "eks", POD, Target(f"web.{ZONE}", 80), first=Leg(backend))
+    )
+    assert len(found) == len(plain_diagnosis.PLAIN_CAUSES)
     assert [each.code for each in found if GENERATED.search(each.fix)] == []
 
 

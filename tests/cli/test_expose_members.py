@@ -17,7 +17,7 @@ from fakes.members import create_stateful_set
 from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.clusters.backends.client_protocols import Ref
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies
 from meshkit.services.expose import exposer_permissions
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from released import COMMITS, extract
@@ -58,8 +58,8 @@ def db(world, meshkit, monkeypatch):
     saved_federations.federate(world)
     made = Database(world, meshkit)
     made.put()
-    monkeypatch.setattr(proxy_connections, "connect", made.connect)
-    monkeypatch.setattr(proxy_connections, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(namespace_proxies, "connect", made.connect)
+    monkeypatch.setattr(namespace_proxies, "connect_to_applications", made.connect_to_applications)
     monkeypatch.setattr(exposed_tracer, "Trace", lambda *_: lambda: made.mesh)
     return made
 

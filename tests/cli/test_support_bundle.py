@@ -12,7 +12,7 @@ import pytest
 
 from cli.test_canary import find_leaks, secrets_of
 from fakes.federation import FakeFederation
-from meshkit.diagnosis.support import bundle_collection, cluster_files
+from meshkit.diagnosis.support import bundle_collection
 from meshkit.mesh.consul import envoy_admin
 
 Meshkit = Callable[..., Any]
@@ -156,7 +156,7 @@ def test_restarted_container_has_two_logs(
 def test_envoy_configuration_contains_no_tokens(federated: Meshkit, world: FakeFederation) -> None:
     pod = "consul-mesh-gateway-6d5f8b9c4-0"
     token = f'{{"key": "x-consul-token", "value": "{CANARY}"}}'
-    pages = dict.fromkeys(cluster_files.FILES.values(), "{}") | {
+    pages = dict.fromkeys(bundle_collection.FILES.values(), "{}") | {
         envoy_admin.CONFIG: f'{{"initial_metadata": [{token}]}}'
     }
     world.clusters["aks"].loopback.admin[pod] = pages
@@ -164,7 +164,7 @@ def test_envoy_configuration_contains_no_tokens(federated: Meshkit, world: FakeF
     files = read_archive(result)
     assert {
         path.rpartition("/")[2] for path in files if path.startswith(f"envoy/aks/{pod}/")
-    } == cluster_files.FILES.keys()
+    } == bundle_collection.FILES.keys()
     assert files[f"envoy/aks/{pod}/config_dump.json"].count("<redacted: field>") == 1
     assert CANARY not in "".join(files.values())
     assert f"missing: envoy/eks/{pod}" in result.err
@@ -178,7 +178,7 @@ def test_native_sidecar_is_included(federated: Meshkit, world: FakeFederation) -
     }
     status = {"phase": "Running", "initContainerStatuses": [{"name": "consul-dataplane", "restartCount": 1}]}
     cluster.put({"kind": "Pod", "metadata": {"name": "web", "namespace": "consul"}, "spec": spec, "status": status})
-    cluster.loopback.admin["web"] = dict.fromkeys(cluster_files.FILES.values(), "{}")
+    cluster.loopback.admin["web"] = dict.fromkeys(bundle_collection.FILES.values(), "{}")
     cluster.pod_logs["web", "consul-dataplane before"] = "panic: then\n"
 
     files = read_archive(federated("support-bundle"))

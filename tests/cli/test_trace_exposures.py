@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.engine.trace_result import PathService
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.exposed_application_causes import NO_KEYS, RESET
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
 from meshkit.diagnosis.trace.mesh.collect import registered_services
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
@@ -76,8 +76,8 @@ def shop(world, meshkit, monkeypatch):
     saved_federations.federate(world)
     made = Shop(world, meshkit)
     made.run(f"{EXPOSE} --to aks/web")
-    monkeypatch.setattr(proxy_connections, "connect", made.connect)
-    monkeypatch.setattr(proxy_connections, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(namespace_proxies, "connect", made.connect)
+    monkeypatch.setattr(namespace_proxies, "connect_to_applications", made.connect_to_applications)
     monkeypatch.setattr(exposed_tracer, "Trace", lambda *_: lambda: made.mesh)
     return made
 

@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.mesh.federation.mesh_yaml import mesh_schema
 from meshkit.probes.reasons import REASONS
-from meshkit.probes.specs import probe_fields, probe_schema
+from meshkit.probes.specs import probe_schema
 
 ROOT = Path(meshkit.__file__).parents[1]
 Names = Iterator[tuple[str, Iterable[str]]]
@@ -57,9 +57,11 @@ DOCUMENTS = {
     "traffic": "report/traffic_output.py:as_json report/traffic_output.py:flow_as_json",
     "upgrade": "report/plan_output.py:upgrade_as_json",
     "/api/overview": "ui/live_overview.py:as_json report/status_output.py:problem_as_json",
-    "/health": "probes/pod/agent_pages.py:health",
-    "/recent": "probes/pod/agent_pages.py:recent probes/pod/recent_results.py:COLUMNS",
-    "/results": "probes/pod/agent_pages.py:_results probes/evaluation/probe_summary.py:as_json probes/sample.py:Series",
+    "/health": "probes/pod/agent_daemon.py:health",
+    "/recent": "probes/pod/agent_daemon.py:recent probes/pod/recent_results.py:COLUMNS",
+    "/results": (
+        "probes/pod/agent_daemon.py:_results probes/evaluation/probe_summary.py:as_json probes/sample.py:Series"
+    ),
 }
 """The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
 
@@ -140,7 +142,7 @@ def _find_keys() -> Names:
         "app.yaml rollout": app_yaml.Strategy,
         "app.yaml gate": app_yaml.Gate,
         "probes.yaml": probe_schema.ProbeSchema,
-        **{f"probes.yaml {name}": probe_fields.create_schema(name) for name in probe_schema.MECHANISMS},
+        **{f"probes.yaml {name}": probe_schema.create_schema(name) for name in probe_schema.MECHANISMS},
     }
     for name, model in models.items():
         yield f"keys {name}", [field.alias or key for key, field in model.model_fields.items()]
@@ -206,7 +208,7 @@ def find_agent_names() -> Names:
     yield "metrics", search("docs/reference/metrics.md", documented)
     for files in (agent, "meshkit/base/pod/pod_tasks.py"):
         yield "labels", search(files, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
-    yield "routes agent", search("meshkit/probes/pod/agent_pages.py", r'"(/[a-z]+)": ')
+    yield "routes agent", search("meshkit/probes/pod/agent_daemon.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
 
 

@@ -27,8 +27,8 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.consul import mesh_images
 from meshkit.mesh.consul.config_entries import find_matching_intention, intentions
 from meshkit.mesh.pki import certs
-from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import AGENT_PORT
+from meshkit.probes.pod import agent_schedule
 
 _INDEX = itertools.count(10)
 MANAGEMENT = "global-management"
@@ -307,7 +307,7 @@ class FakeWan:
         if path.startswith("/results"):
             return 200, json.dumps({"source": datacenter, "windows": []})
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))
-        text = packed_schedule.read(found, packed_schedule.PROBES, "")
+        text = agent_schedule.read_document(found, agent_schedule.PROBES_KEY, "")
         schedule = {"digest": hashlib.sha256(text.encode()).hexdigest()[:12] if text else "", "rejected": {}}
         return 200, json.dumps({"schedule": schedule, "webhook": {}})
 

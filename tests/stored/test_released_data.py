@@ -24,8 +24,7 @@ from meshkit.mesh.federation.state_files import UNSTORED_CONSUL
 from meshkit.probes.control import agent_program, schedule_release, scheduled_results
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config, agent_schedule
-from meshkit.probes.pod.result_chunks import read_results
-from meshkit.probes.pod.result_store import History
+from meshkit.probes.pod.result_store import History, read_results
 from meshkit.probes.sample import Series
 from meshkit.probes.specs import probes_file
 from released import COMMITS, Release, extract

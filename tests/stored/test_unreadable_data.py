@@ -27,8 +27,7 @@ from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config
 from meshkit.probes.pod.agent_schedule import ScheduleSource
 from meshkit.probes.pod.job_command import append_results
-from meshkit.probes.pod.result_chunks import create_chunk, create_config_map
-from meshkit.probes.pod.result_store import LABELS, SEGMENT, Store
+from meshkit.probes.pod.result_store import LABELS, SEGMENT, Store, create_chunk, create_config_map
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Series
 

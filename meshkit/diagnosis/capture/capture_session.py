@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.diagnosis.capture import link_layers
+from meshkit.diagnosis.capture import packet_headers
 from meshkit.diagnosis.capture.connection_table import Destination, Table, Totals
 from meshkit.diagnosis.capture.packet_headers import IcmpError
 from meshkit.diagnosis.capture.pcap_files import (
@@ -198,13 +198,13 @@ def _take_frames(capture: CaptureFile, name: str, session: CaptureSession) -> li
     try:
         for frame in capture.read_frames():
             links.add(frame.link)
-            session.take(link_layers.extract_packet(frame))
+            session.take(packet_headers.extract_packet(frame))
             if session.is_full:
                 break
     except EOFError:
         notes.append("the file is cut short, so its last packet is missing")
-    if unknown := ", ".join(map(str, sorted(links - link_layers.LINK_TYPES)[:10])):
-        if not links & link_layers.LINK_TYPES:
+    if unknown := ", ".join(map(str, sorted(links - packet_headers.LINK_TYPES)[:10])):
+        if not links & packet_headers.LINK_TYPES:
             hint = "use a capture with Ethernet, Linux cooked, loopback, NFLOG, PPP or raw IP packets"
             raise UsageError(f"{name}: unsupported link type {unknown}", hint=hint)
         notes.append(f"packets with the unsupported link type {unknown} count as not IP")

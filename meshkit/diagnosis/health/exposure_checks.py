@@ -1,12 +1,16 @@
-"""Check the paths of all exposures with the causes of ``meshkit trace``."""
+"""Check the paths of all exposures with the causes of ``meshkit trace``.
+
+``meshkit expose list`` prints the same problems below its table, except for the warnings that a column shows.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 
 from meshkit.base import denials
 from meshkit.base.model.exposure import NONE, SHARED_NAMESPACE, expose_controllers
+from meshkit.base.model.federation_state import ListedProblem
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
@@ -16,6 +20,8 @@ from meshkit.diagnosis.trace.issues import Issue
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.health_check import Check
 from meshkit.services.exports.pod.export_documents import State
+from meshkit.services.expose.pod.proxy_names import DRAINED, NO_PODS
+from meshkit.services.expose.pod.status_page import REASONS
 
 CATEGORY = "exposures"
 DEEP = "list the causes and their fixes: meshkit check --deep"
@@ -146,3 +152,14 @@ CHECKS = (
         applies=_has_exposures,
     ),
 )
+
+
+IN_TABLE = frozenset({NOT_ISOLATED, REASONS[DRAINED], REASONS[NO_PODS]})
+"""The warnings that a column of the table already shows."""
+
+
+def select_for_list(problems: Sequence[ListedProblem]) -> list[ListedProblem]:
+    """Return the problems that the table doesn't explain, with the warnings last."""
+    errors = [each for each in problems if each.severity != "warning"]
+    warnings = [each for each in problems if each.severity == "warning" and each.code not in IN_TABLE]
+    return [*errors, *warnings]

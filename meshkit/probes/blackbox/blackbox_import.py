@@ -28,7 +28,7 @@ from meshkit.probes.blackbox.scrape_targets import Target
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_spec import CRON_INTERVALS_S, CRON_JOB_FROM_S
 from meshkit.probes.specs import probe_schema, probes_file
-from meshkit.probes.specs.probe_fields import is_sent_secret
+from meshkit.probes.specs.probe_schema import is_sent_secret
 
 TIMEOUT_OFFSET_S = 0.5
 """blackbox_exporter ends a probe this long before Prometheus ends the scrape."""

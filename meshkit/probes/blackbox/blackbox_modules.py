@@ -21,9 +21,9 @@ from meshkit.probes.blackbox.scrape_targets import Target
 from meshkit.probes.mechanisms.conversation import PLACEHOLDER as STEP_PLACEHOLDER
 from meshkit.probes.mechanisms.dns import NO_DATA, SECTIONS
 from meshkit.probes.mechanisms.http import USUAL_REDIRECTS
-from meshkit.probes.mechanisms.http_request import PLACEHOLDER, PORTS, REDIRECTS
+from meshkit.probes.mechanisms.http_messages import PLACEHOLDER, PORTS, REDIRECTS
 from meshkit.probes.mechanisms.pattern_checks import compile_pattern
-from meshkit.probes.specs.probe_fields import MAX_NUMBER, MAX_TEXT_LENGTH, is_sent_secret, is_spoken_secret
+from meshkit.probes.specs.probe_schema import MAX_NUMBER, MAX_TEXT_LENGTH, is_sent_secret, is_spoken_secret
 from meshkit.probes.transport.http_fields import parse_header
 from meshkit.probes.transport.icmp_sockets import MIN_SIZE
 from meshkit.probes.transport.logins import format_basic

@@ -2,6 +2,10 @@
 
 The agent runs probes with intervals under five minutes. CronJobs run the other probes. The release's values contain
 the probes, and are compressed if the schedule is large. An installation ends when the agent uses the new schedule.
+
+For outages, the agent also records the changes in nearby namespaces, where Roles let it read the events. These Roles
+are not part of the release. Otherwise, a deleted namespace, or a user with rights in only the agent's namespace,
+would make each later change of the schedule fail.
 """
 
 from __future__ import annotations
@@ -18,18 +22,21 @@ from http import HTTPStatus
 from typing import Any
 
 from meshkit.base import denials
-from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UsageError
+from meshkit.base.events import Note
 from meshkit.base.files import formats
 from meshkit.base.files.inputs import format_size
+from meshkit.base.kubernetes import MANAGED, kubectl
 from meshkit.base.model.changes import Deletion
 from meshkit.clusters import deletion_plans
-from meshkit.clusters.backends.client_protocols import Manifest, Ref
+from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
 from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.probes import packed_schedule, target_json
-from meshkit.probes.control import agent_config_maps, agent_reader, nearby_namespaces
+from meshkit.probes import target_json
+from meshkit.probes.control import agent_config_maps, agent_reader
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.agent_runs import ProbePlan
@@ -37,8 +44,10 @@ from meshkit.probes.control.command_records import record_command
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.connection_layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
-from meshkit.probes.outages.outage_settings import OutageSettings
-from meshkit.probes.packed_schedule import PROBES, WANTED
+from meshkit.probes.outages.outage_grouping import get_address, get_namespace
+from meshkit.probes.outages.outage_settings import MAX_NEARBY, OutageSettings, Relevance
+from meshkit.probes.pod import agent_schedule
+from meshkit.probes.pod.agent_schedule import PROBES_KEY, WANTED_KEY
 from meshkit.probes.probe import Probe, list_references, parse_probe
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Series
@@ -122,7 +131,7 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
         return
     namespaces = release.values.get("outages", {}).get("nearby", {})
     revoke_rights(session, cluster, keep=namespaces)
-    nearby_namespaces.grant_reading(session, cluster, namespaces)
+    _grant_reading(session, cluster, namespaces)
     if release.values["jobs"] or "nodes" in release.values:
         agent_config_maps.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
@@ -143,8 +152,8 @@ def revoke_rights(session: AnySession, cluster: Cluster, keep: Iterable[str] = (
     found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace)) or {}
     namespaces: set[str] = set()
     with suppress(KeyError, TypeError, ValueError):  # missing, older or damaged
-        namespaces = set(json.loads(packed_schedule.read(found, PROBES))["outages"]["nearby"])
-    nearby_namespaces.revoke_reading(session, cluster, sorted(namespaces.difference(keep)))
+        namespaces = set(json.loads(agent_schedule.read_document(found, PROBES_KEY))["outages"]["nearby"])
+    _revoke_reading(session, cluster, sorted(namespaces.difference(keep)))
 
 
 def create_outage_values(
@@ -154,9 +163,7 @@ def create_outage_values(
     probes = resolved.probes.get(cluster.name, ())
     if not probes:
         return {}
-    settings = OutageSettings(
-        spec.webhook, nearby_namespaces.choose_namespaces(session, cluster, probes, spec.nearby), selection
-    )
+    settings = OutageSettings(spec.webhook, _choose_namespaces(session, cluster, probes, spec.nearby), selection)
     outages = {key: value for key, value in asdict(settings).items() if value}
     if spec.webhook:
         outages["webhook"]["url"] = target_json.dump(spec.webhook.url)
@@ -218,7 +225,7 @@ def _find_agent_problem(session: AnySession, cluster: Cluster) -> str:
     found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace))
     if found is None:
         return f"ConfigMap {SCHEDULE_RELEASE} not created yet"
-    digest = hashlib.sha256(packed_schedule.read(found, PROBES).encode()).hexdigest()
+    digest = hashlib.sha256(agent_schedule.read_document(found, PROBES_KEY).encode()).hexdigest()
     pod = agent_reader.find_agent_pod(session, cluster)
     status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, "/health")
     try:
@@ -243,8 +250,10 @@ def _parse_schedule(cluster: Cluster, found: Manifest | None, jobs: Manifest | N
     if found is None:
         return None
     try:
-        documents = [packed_schedule.read(found, PROBES, "{}"), *((jobs or {}).get("data") or {}).values()]
-        wanted = tuple(_parse_spec(entry) for entry in json.loads(packed_schedule.read(found, WANTED, "[]")))
+        documents = [agent_schedule.read_document(found, PROBES_KEY, "{}"), *((jobs or {}).get("data") or {}).values()]
+        wanted = tuple(
+            _parse_spec(entry) for entry in json.loads(agent_schedule.read_document(found, WANTED_KEY, "[]"))
+        )
         probes = tuple(parse_probe(wire) for text in documents for wire in json.loads(text).get("probes", ()))
         for text in {text for probe in probes for text in probe.expect}:
             expect.parse(text)
@@ -280,8 +289,8 @@ def read_values(session: AnySession, cluster: Cluster) -> dict[str, Any]:
     values = deepcopy(dict(session.helm(cluster.name).values(SCHEDULE_RELEASE, cluster.namespace)))
     if packed := values.pop("packed", None):
         try:
-            values["probes"] = json.loads(packed_schedule.unpack_text(packed["probes"]))["probes"]
-            values["wanted"] = packed_schedule.unpack_text(packed["wanted"])
+            values["probes"] = json.loads(agent_schedule.unpack_text(packed["probes"]))["probes"]
+            values["wanted"] = agent_schedule.unpack_text(packed["wanted"])
         except (ValueError, KeyError, TypeError) as error:
             text = f"can't parse the values of Helm release {SCHEDULE_RELEASE}"
             raise MeshkitError(
@@ -300,10 +309,108 @@ def _pack_if_large(values: dict[str, Any]) -> dict[str, Any]:
         "probes": json.dumps(document, sort_keys=True, separators=(",", ":")),
         "wanted": values.get("wanted", "[]"),
     }
-    if sum(map(len, texts.values())) <= packed_schedule.MAX_PLAIN_BYTES:
+    if sum(map(len, texts.values())) <= agent_schedule.MAX_PLAIN_BYTES:
         return values
-    if max(map(len, texts.values())) > packed_schedule.MAX_UNPACKED_BYTES:
-        text = f"the schedule has more than {format_size(packed_schedule.MAX_UNPACKED_BYTES)} for one cluster"
+    if max(map(len, texts.values())) > agent_schedule.MAX_UNPACKED_BYTES:
+        text = f"the schedule has more than {format_size(agent_schedule.MAX_UNPACKED_BYTES)} for one cluster"
         raise UsageError(text, "move long bodies and roots into a Secret, and refer to them")
-    packed = {name: packed_schedule.pack_text(text) for name, text in texts.items()}
+    packed = {name: agent_schedule.pack_text(text) for name, text in texts.items()}
     return values | {"probes": [], "wanted": "[]", "packed": packed}
+
+
+RBAC = "rbac.authorization.k8s.io"
+DEFAULT_NAMESPACES: Mapping[str, Relevance] = {"kube-system": "all", "default": "nodes"}
+"""Kubernetes stores the events of nodes in the namespace ``default``."""
+
+
+def describe_namespaces(given: Sequence[str] | None) -> str:
+    """Return a line for the plan. ``given`` are the user's namespaces, or None for the default."""
+    others = ", ".join((*DEFAULT_NAMESPACES, "those of probed Services") if given is None else dict.fromkeys(given))
+    places = f"their namespace and in these: {others}" if others else "their namespace"
+    return f"to list what changed before an outage, the agents may read events and pods in {places}"
+
+
+def _choose_namespaces(
+    session: AnySession, cluster: Cluster, probes: Iterable[Probe], given: Sequence[str] | None
+) -> dict[str, Relevance]:
+    """Return the namespaces that exist and in which the user may grant rights. Name the others in a note."""
+    kube = session.kube[cluster.name]
+    wanted: dict[str, Relevance] = {cluster.namespace: "all"}
+    if given is None:
+        wanted = {**DEFAULT_NAMESPACES, **wanted}
+        for name in filter(None, (get_namespace(get_address(probe.target)[0]) for probe in probes)):
+            wanted[name] = "all" if wanted.get(name) == "all" else "targets"
+    else:
+        wanted |= dict.fromkeys(given, "all")
+
+    def find_obstacle(name: str) -> str:
+        with suppress(ForbiddenError):
+            if kube.get(Ref("Namespace", name)) is None:
+                return "it doesn't exist"
+        return "" if kube.can(Permission("create", "rolebindings", RBAC, name)) else "you may not create Roles there"
+
+    chosen: dict[str, Relevance] = {}
+    for name, obstacle in zip(wanted, call_each(find_obstacle, wanted), strict=True):
+        if not obstacle and len(chosen) <= MAX_NEARBY:
+            chosen[name] = wanted[name]
+        elif wanted[name] != "targets" or not obstacle:  # a name such as example.com has no namespace
+            why = obstacle or f"the limit is {MAX_NEARBY} namespaces"
+            what = "lost nodes from" if wanted[name] == "nodes" else "changes in"
+            session.observe(Note(f"outages won't list {what} namespace {name}, because {why}", cluster.name))
+    return chosen
+
+
+def _grant_reading(session: AnySession, cluster: Cluster, nearby: Mapping[str, Relevance]) -> None:
+    """Create a Role with its binding in each namespace. The schedule also works without them."""
+    owners = _find_owners(session, cluster)
+
+    def apply(namespace: str) -> None:
+        try:
+            for manifest in _create_objects(cluster, namespace, nearby[namespace], owners):
+                session.kube[cluster.name].apply(manifest)
+        except (ForbiddenError, NotFoundError) as error:
+            session.observe(Note(f"outages won't list changes in namespace {namespace}: {error.text}", cluster.name))
+
+    call_each(apply, nearby)
+
+
+def _revoke_reading(session: AnySession, cluster: Cluster, namespaces: Iterable[str]) -> None:
+    """Delete the Roles and their bindings. Name those that the user may not delete."""
+    name = _get_name(cluster)
+    for namespace in namespaces:
+        try:
+            for kind in ("RoleBinding", "Role"):
+                session.kube[cluster.name].delete(Ref(kind, name, namespace))
+        except ForbiddenError:
+            command = f"{kubectl(cluster.context, namespace)} delete role,rolebinding {name}"
+            session.observe(Note(f"an unused Role stays until an administrator runs: {command}", cluster.name))
+
+
+def _get_name(cluster: Cluster) -> str:
+    return f"{PROBE_RELEASE}-nearby-{cluster.namespace}"
+
+
+def _find_owners(session: AnySession, cluster: Cluster) -> list[Manifest]:
+    """Return the agent's namespace as an owner, so that a later namespace with the same name inherits no rights."""
+    with suppress(ForbiddenError):
+        if found := session.kube[cluster.name].get(Ref("Namespace", cluster.namespace)):
+            return [
+                {"apiVersion": "v1", "kind": "Namespace", "name": cluster.namespace, "uid": found["metadata"]["uid"]}
+            ]
+    return []
+
+
+def _create_objects(
+    cluster: Cluster, namespace: str, relevance: Relevance, owners: list[Manifest]
+) -> tuple[Manifest, Manifest]:
+    name = _get_name(cluster)
+    metadata = {"name": name, "namespace": namespace, "labels": dict(MANAGED), "ownerReferences": owners}
+    head = {"apiVersion": f"{RBAC}/v1", "metadata": metadata}
+    rules = [{"apiGroups": [""], "resources": ["events"], "verbs": ["list"]}]
+    if relevance != "nodes":
+        rules.append({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]})
+    binding = {
+        "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": name},
+        "subjects": [{"kind": "ServiceAccount", "name": PROBE_RELEASE, "namespace": cluster.namespace}],
+    }
+    return {**head, "kind": "Role", "rules": rules}, {**head, "kind": "RoleBinding", **binding}

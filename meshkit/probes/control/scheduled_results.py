@@ -33,7 +33,7 @@ from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Episode, Records
 from meshkit.probes.pod import result_store
 from meshkit.probes.pod.outages import outage_storage
-from meshkit.probes.pod.result_chunks import DAMAGE, read_results
+from meshkit.probes.pod.result_store import DAMAGE, read_results
 from meshkit.probes.probe import group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Series

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 from urllib.request import Request
 
-from meshkit.probes.mechanisms.http_request import HttpRequest
+from meshkit.probes.mechanisms.http_messages import HttpRequest
 from meshkit.probes.transport.http_fields import Fields
 
 # The least that a browser must support (RFC 6265, 6.1).

@@ -12,8 +12,7 @@ from meshkit.base.protocols.urls import HEALTH_CHECK
 from meshkit.probes.mechanisms import http2_exchange
 from meshkit.probes.mechanisms.http import UNAUTHORIZED, is_denial
 from meshkit.probes.mechanisms.http_auth import Auth
-from meshkit.probes.mechanisms.http_request import HttpRequest, format_authority
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpRequest, HttpResponse, format_authority
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
 from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, open_stream
 from meshkit.probes.reasons import ProbeFailed, format_one_line

@@ -1,35 +1,174 @@
-"""Send an HTTP/1.1 or HTTP/2 request over a new connection, so that the phases before the request are measured.
+"""Send an HTTP/1.1 or HTTP/2 request, and check the response.
 
-Each redirect opens another connection. The phases add up, and the round-trip time is that of the last connection.
-Only the origin of the probe's URL gets credentials.
+The request takes a new connection, so that the phases before the request are measured. Each redirect opens another
+connection. The phases add up, and the round-trip time is that of the last connection. Only the origin of the probe's
+URL gets credentials.
+
+An ``HttpCheck`` has the user's conditions for the bodies, headers and JSON values of the responses. A probe can also
+check their use of HTTPS.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from meshkit.base.redaction import shorten
+from meshkit.probes.mechanisms import http_messages
 from meshkit.probes.mechanisms.http_auth import Auth
-from meshkit.probes.mechanisms.http_checks import Hop, HttpCheck, check_https
 from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
-from meshkit.probes.mechanisms.http_request import PLACEHOLDER, REDIRECTS, HttpRequest, build_request
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import (
+    PLACEHOLDER,
+    REDIRECTS,
+    Body,
+    HttpRequest,
+    HttpResponse,
+    build_request,
+    create_size_failure,
+)
+from meshkit.probes.mechanisms.pattern_checks import Patterns
 from meshkit.probes.mechanisms.probe_connections import check_proxy_login
 from meshkit.probes.mechanisms.tls import RBAC_DENIED
 from meshkit.probes.mechanisms.tls_connections import Peer, TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
-from meshkit.probes.transport.http_fields import MAX_BYTES, remove_fields
+from meshkit.probes.transport import searches
+from meshkit.probes.transport.http_fields import MAX_BYTES, TOKEN, remove_fields
 from meshkit.probes.transport.probe_loop import Expired, Steps, Wait, explain_failure
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.probe_route import Route
 
 if TYPE_CHECKING:
     from meshkit.probes.mechanisms.cookies import Cookies
+
+HOPS = ("first", "last", "all")
+SECRET_NAME = re.compile(r"cookie|auth|token|secret|passw|key|session|location", re.IGNORECASE)
+"""Headers and JSON paths whose values results don't quote."""
+
+
+@dataclass
+class Hop:
+    """One response of a probe. ``number`` counts the redirects before it, and ``limit`` is the user's ``max_bytes``."""
+
+    answer: HttpResponse
+    number: int
+    is_last: bool
+    limit: int | None
+    _body: bytes | None = None
+
+    def read_body(self) -> Generator[Wait, Any, bytes]:
+        """Return the decompressed body."""
+        if self.answer.is_cut:
+            raise create_size_failure("the body", MAX_BYTES, is_own_limit=True)
+        if self._body is None:
+            try:
+                self._body = yield from http_messages.decompress(self.answer, self.limit)
+            except Expired:
+                raise ProbeFailed("timeout_transfer") from None
+        return self._body
+
+
+@dataclass(frozen=True)
+class HttpCheck(Patterns):
+    """Conditions for a header, the values at a path in JSON, or else the body. ``https`` stands alone.
+
+    Without ``hop``, ``not_matches`` applies to the headers and bodies of all responses, and the rest to the last one.
+    """
+
+    header: str = ""
+    json: str = ""
+    equals: str | None = None
+    above: float | None = None
+    below: float | None = None
+    exists: bool | None = None
+    hop: str = ""
+    https: bool | None = None
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.https is not None and (self.conditions or self.header or self.json or self.hop not in ("", "last")):
+            raise ValueError("https can't be combined with other keys in one check, except for hop: last")
+        if self.https is None and not self.conditions:
+            raise ValueError("expected https or a condition in the same check, as in {json: status, equals: up}")
+        if self.exists is not None and not (self.header or self.json):
+            raise ValueError("exists needs the key header or json")
+        if self.exists is False and len(self.conditions) > 1:
+            raise ValueError("exists: false can't be combined with other conditions")
+        if self.header and self.json:
+            raise ValueError("header can't be combined with json")
+        if self.header and not TOKEN.fullmatch(self.header):
+            raise ValueError("header must be only a name, such as Content-Type")
+        if re.match(r"\$?\.|(?!/).*\[", self.json):
+            raise ValueError("json must be a path such as items.0.name, or a JSON pointer such as /items/0/name")
+        if self.hop not in ("", *HOPS):
+            raise ValueError(f"hop must be one of {', '.join(HOPS)}, not {self.hop!r}")
+
+    @property
+    def needs_body(self) -> bool:
+        """Whether the check reads the body."""
+        return self.https is None and not self.header
+
+    @cached_property
+    def _path(self) -> list[str]:
+        if self.json.startswith("/"):  # RFC 6901
+            return [key.replace("~1", "/").replace("~0", "~") for key in self.json.split("/")[1:]]
+        return self.json.split(".") if self.json else []
+
+    def apply(self, resources: ProbeResources, record: Sample, hop: Hop) -> Steps:
+        """Raise ProbeFailed if a response misses one of the conditions that apply to it."""
+        wanted = self._select_conditions(hop)
+        if not wanted:
+            return
+        if self.header:
+            reason = "http_header"
+            values = [each.encode("latin-1").decode(errors="replace") for each in hop.answer.list_values(self.header)]
+            miss = yield from resources.searches.run(self, searches.find_miss, wanted, values)
+        else:
+            reason = "http_body"
+            body = yield from hop.read_body()
+            miss = yield from resources.searches.run(self, searches.find_body_miss, wanted, body, self._path)
+        if miss:
+            raise ProbeFailed(reason, format_one_line(self._describe(record, *miss) + _describe_hop(self, hop)))
+
+    def _select_conditions(self, hop: Hop) -> dict[str, Any]:
+        if self.hop == "first":
+            return {} if hop.number else self.conditions
+        if self.hop == "all" or hop.is_last:
+            return self.conditions
+        if self.hop or self.json or self.not_matches is None:
+            return {}
+        return {"not_matches": self.not_matches}
+
+    def _describe(self, record: Sample, text: str, value: str) -> str:
+        name = self.header or self.json
+        if not name:
+            return f"the body {text}"
+        is_shown = value and not record.has_sent_secret and not SECRET_NAME.search(name)
+        received = f", received {shorten(value, 60)!r}" if is_shown else ""
+        return f"the {'header' if self.header else 'JSON value'} {name} {text}{received}"
+
+
+def _describe_hop(check: HttpCheck, hop: Hop) -> str:
+    if hop.is_last:
+        return ""
+    advice = "" if check.hop else "; to check only the final response, add hop: last"
+    return f" in a redirect with status {hop.answer.status}{advice}"
+
+
+def _check_https(checks: Sequence[HttpCheck], *, is_secure: bool, was_secure: bool, is_last: bool) -> None:
+    """Raise ProbeFailed if a check forbids a request's scheme. Only the first requests may lead from HTTP to HTTPS."""
+    for check in checks:
+        if check.hop and not is_last:
+            continue
+        if check.https and (was_secure or is_last) and not is_secure:
+            raise ProbeFailed("tls_missing", "the URL does not use HTTPS")
+        if check.https is False and is_secure:
+            raise ProbeFailed("http_redirects", "the URL uses HTTPS, which a check forbids")
+
 
 UNAUTHORIZED = 401
 FORBIDDEN = 403
@@ -150,7 +289,7 @@ class HttpTarget(TlsOptions):
         if is_last and answer.status not in (self.statuses or range(200, 300)):
             raise self._create_status_failure(record, answer)
         if self.contains or self._checks:
-            check_https(self.checks, is_secure=request.secure, was_secure=False, is_last=is_last)
+            _check_https(self.checks, is_secure=request.secure, was_secure=False, is_last=is_last)
             yield from self._check_content(resources, record, Hop(answer, number, is_last, self.max_bytes))
         return None if is_last else answer
 
@@ -164,7 +303,7 @@ class HttpTarget(TlsOptions):
             request = self._create_next_request(record, request, redirect)
             sent = request.add_fields(cookies.create_fields(request)) if cookies else request
             try:
-                check_https(self.checks, is_secure=request.secure, was_secure=was_secure, is_last=False)
+                _check_https(self.checks, is_secure=request.secure, was_secure=was_secure, is_last=False)
                 following = yield from self._visit(resources, record, sent, number)
             except (ProbeFailed, OSError, Expired) as error:
                 reason, detail = explain_failure(error, record.phase)

@@ -7,8 +7,7 @@ from typing import Any
 
 from meshkit.base.protocols.http1_parser import HEAD_LIMIT, merge_headers
 from meshkit.base.protocols.http2 import Call, CallError
-from meshkit.probes.mechanisms.http_request import HttpRequest
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpRequest, HttpResponse
 from meshkit.probes.mechanisms.probe_connections import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample

@@ -16,8 +16,7 @@ from typing import Any
 from urllib.parse import parse_qsl, quote_plus, urlencode
 
 from meshkit.probes.mechanisms.http_client import HttpClient
-from meshkit.probes.mechanisms.http_request import build_request, parse_url
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpResponse, build_request, parse_url
 from meshkit.probes.mechanisms.tls_connections import Peer, TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample

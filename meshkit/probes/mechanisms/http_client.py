@@ -12,8 +12,7 @@ from typing import Any, NamedTuple
 
 from meshkit.base.protocols.http1_parser import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms import probe_connections
-from meshkit.probes.mechanisms.http_request import HttpRequest, format_authority
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpRequest, HttpResponse, format_authority
 from meshkit.probes.mechanisms.probe_connections import ByteStream, TcpStream
 from meshkit.probes.mechanisms.tls import check_alpn
 from meshkit.probes.mechanisms.tls_connections import HandshakeOptions, Peer, TlsOptions, open_stream

@@ -27,7 +27,7 @@ from time import monotonic
 from typing import Any, Protocol
 
 from meshkit.base.protocols.http1_parser import InvalidResponseError, ResponseParser
-from meshkit.probes.mechanisms.http_request import USER_AGENT
+from meshkit.probes.mechanisms.http_messages import USER_AGENT
 from meshkit.probes.reasons import PROBER_FAULTS, ProbeFailed, describe_failure, format_one_line, get_errno_reason
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.host_names import Address, parse_address

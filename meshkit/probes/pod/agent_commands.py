@@ -81,6 +81,6 @@ def _run(arguments: argparse.Namespace) -> int:  # noqa: PLR0911 - one for each 
         return job_command.run(
             agent_config.load_config(arguments.config, agent_config.JobConfig, arguments.access), arguments.name
         )
-    from meshkit.probes.pod import agent_pages  # noqa: PLC0415
+    from meshkit.probes.pod import agent_daemon  # noqa: PLC0415
 
-    return agent_pages.serve(agent_config.load_config(arguments.config, agent_config.Config))
+    return agent_daemon.serve(agent_config.load_config(arguments.config, agent_config.Config))

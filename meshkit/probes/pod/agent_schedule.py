@@ -1,13 +1,19 @@
-"""Read an agent's schedule from its ConfigMap.
+"""Define the ConfigMap of a schedule, and read an agent's schedule from it.
 
-Keep a copy on the pod's disk in case the API server is unavailable. The copy is compressed, because the kubelet evicts
-a pod whose volume exceeds its limit. Invalid probes are listed in ``rejected`` and don't affect valid probes.
+The ConfigMap has the schedule's documents as text. If they are too large for that, they are compressed, and the
+schedule has format 2. Invalid probes are listed in ``rejected`` and don't affect valid probes.
+
+An agent keeps a copy on the pod's disk in case the API server is unavailable. The copy is compressed, because the
+kubelet evicts a pod whose volume exceeds its limit.
 """
 
 from __future__ import annotations
 
+import base64
+import gzip
 import hashlib
 import json
+import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -17,7 +23,6 @@ from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.files import formats
 from meshkit.base.pod import keeper_addresses
 from meshkit.base.pod.prometheus import Labels
-from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation import expect
 from meshkit.probes.outages.outage_settings import OutageSettings
 from meshkit.probes.pod import gateway_targets
@@ -26,6 +31,42 @@ from meshkit.probes.probe import Probe, group_expectations, group_labels, list_r
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import SecretReference
+
+PROBES_KEY = "probes.json"
+WANTED_KEY = "wanted.json"
+
+MAX_PLAIN_BYTES = 700_000
+"""A ConfigMap holds 1 MiB. Smaller schedules stay in format 1, which earlier releases read."""
+
+MAX_UNPACKED_BYTES = 15 << 20
+"""The limit protects agents from damaged ConfigMaps. Their probers accept requests of 16 MiB."""
+
+
+def pack_text(text: str) -> str:
+    """Return a document as a value for ``binaryData``."""
+    return base64.b64encode(gzip.compress(text.encode(), mtime=0)).decode()
+
+
+def read_document(config_map: Mapping[str, Any] | None, key: str, default: str | None = None) -> str:
+    """Return a document of a schedule. Raise KeyError if it is missing, or ValueError if it is damaged."""
+    plain = (config_map or {}).get("data") or {}
+    packed = ((config_map or {}).get("binaryData") or {}).get(f"{key}.gz")
+    if key in plain or packed is None:
+        return str(plain[key] if default is None else plain.get(key) or default)
+    return unpack_text(packed)
+
+
+def unpack_text(packed: str) -> str:
+    """Return the document in a value of ``binaryData``. Raise ValueError if it is damaged."""
+    stream = zlib.decompressobj(wbits=16 + zlib.MAX_WBITS)
+    try:
+        content = stream.decompress(base64.b64decode(packed), MAX_UNPACKED_BYTES)
+    except zlib.error as error:
+        raise ValueError("the compressed schedule is damaged") from error
+    if not stream.eof:
+        raise ValueError("the compressed schedule is incomplete or too large")
+    return content.decode()
+
 
 MIN_WINDOW_S = 0.5
 
@@ -116,7 +157,7 @@ class ScheduleSource:
     def read_copy(self) -> ProbeSchedule:
         """Return the schedule from the copy on disk, or an empty schedule if there is no valid copy."""
         try:
-            return parse(packed_schedule.unpack_text(self._copy.read_text(encoding="ascii")))
+            return parse(unpack_text(self._copy.read_text(encoding="ascii")))
         except (OSError, ValueError, KeyError, TypeError):  # missing or damaged
             return ProbeSchedule()
 
@@ -132,7 +173,7 @@ class ScheduleSource:
             stored = (item.get("data"), item.get("binaryData"))
             if stored == self._stored:
                 return None
-            text = packed_schedule.read(item, packed_schedule.PROBES)
+            text = read_document(item, PROBES_KEY)
             found = parse(text)
         except NotFoundError:
             self._copy.unlink(missing_ok=True)
@@ -145,7 +186,7 @@ class ScheduleSource:
         self._stored = stored
         partial = self._copy.with_suffix(".new")
         partial.parent.mkdir(parents=True, exist_ok=True)
-        partial.write_text(packed_schedule.pack_text(text), encoding="ascii")
+        partial.write_text(pack_text(text), encoding="ascii")
         partial.replace(self._copy)
         return found
 

@@ -20,9 +20,9 @@ from meshkit.base.pod.pod_tasks import log_failure
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.probe_summary import Summary
-from meshkit.probes.pod import agent_config, gateway_targets, mesh_certificate, result_chunks
+from meshkit.probes.pod import agent_config, gateway_targets, mesh_certificate, result_store
 from meshkit.probes.pod.config_map_client import ConfigMapClient
-from meshkit.probes.pod.result_chunks import create_chunk, create_config_map, read_results
+from meshkit.probes.pod.result_store import create_chunk, create_config_map, read_results
 from meshkit.probes.pod.run_command import Collector
 from meshkit.probes.probe import Probe, list_references, parse_probe
 from meshkit.probes.sample import Series
@@ -118,7 +118,7 @@ def _parse_probes(settings: agent_config.JobConfig) -> tuple[list[Probe], dict[S
 
 def _store(api: ConfigMapClient, settings: agent_config.JobConfig, name: str, windows: Sequence[Summary]) -> None:
     """Add the results to the job's ConfigMap. If another job changes the ConfigMap at the same time, try again."""
-    digest = result_chunks.calculate_job_digest(settings.probes)
+    digest = result_store.calculate_job_digest(settings.probes)
     for attempt in range(TRIES):
         try:
             item = api.get(name)
@@ -126,7 +126,7 @@ def _store(api: ConfigMapClient, settings: agent_config.JobConfig, name: str, wi
             item = {}
         changed = append_results(item, name, settings.kubernetes, windows)
         if windows:
-            changed["metadata"]["annotations"] |= result_chunks.create_job_annotation(item, digest, windows[0].begin)
+            changed["metadata"]["annotations"] |= result_store.create_job_annotation(item, digest, windows[0].begin)
         try:
             api.put(changed)
         except ConflictError:

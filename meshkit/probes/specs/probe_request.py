@@ -27,7 +27,7 @@ from meshkit.base.yaml.yaml_loader import YamlError
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.probe import get_longest_s
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
-from meshkit.probes.specs import probe_fields, probes_file
+from meshkit.probes.specs import probe_schema, probes_file
 from meshkit.probes.specs.probe_schema import MECHANISMS
 
 FORMS = "a datacenter (aks), a service (aks/frontend), host:port or a URL"
@@ -180,7 +180,7 @@ def _read_yaml(key: str, value: str) -> Any:
     hint = "write {KEY: VALUE, KEY: VALUE}, and put values with brackets, commas or backslashes in single quotes"
     try:
         read = config_files.parse_document(
-            value.encode(errors="replace"), is_text=lambda where: probe_fields.is_text((*key.split("."), *where))
+            value.encode(errors="replace"), is_text=lambda where: probe_schema.is_text((*key.split("."), *where))
         )
     except YamlError:
         raise UsageError(f"--target {key}: the value is not valid YAML", hint) from None
@@ -402,7 +402,7 @@ def _mechanism(arguments: ProbeRequest, address: Address) -> dict[str, Any]:
     if name == "icmp" and "port" in address.fields:
         raise UsageError("an icmp probe needs an address without a port", hint="remove the port")
     has_host = address.fields or any(text.startswith("host=") for text in arguments.target)
-    if "host" in probe_fields.get_field_types(name) and not has_host and arguments.destinations:
+    if "host" in probe_schema.get_field_types(name) and not has_host and arguments.destinations:
         example = "203.0.113.7" if name in ("icmp", "path") else "203.0.113.7:443"
         raise UsageError(
             f"{name} probes need an address, not a datacenter",

@@ -23,7 +23,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.files.inputs import MIB
 from meshkit.base.yaml.yaml_loader import Limits
 from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
-from meshkit.probes.mechanisms.http_request import PLACEHOLDER
+from meshkit.probes.mechanisms.http_messages import PLACEHOLDER
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (
     CRON_INTERVALS_S,
@@ -35,7 +35,7 @@ from meshkit.probes.probe_spec import (
     ScheduleSpec,
 )
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.specs import probe_fields, probe_schema
+from meshkit.probes.specs import probe_schema
 from meshkit.probes.specs.probe_schema import KINDS, MECHANISMS
 
 DEFAULT = ProbeSpec(LAYER_PROBES, every_s=20.0)
@@ -54,7 +54,7 @@ Expand = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
 def load(path: Path | str, datacenters: Sequence[str], expand: Expand = dict) -> ScheduleSpec:
     """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines."""
-    name, read = config_files.read(path, _EXAMPLE, is_text=probe_fields.is_text, limits=LIMITS)
+    name, read = config_files.read(path, _EXAMPLE, is_text=probe_schema.is_text, limits=LIMITS)
     refusals = _expand_entries(read.data, expand)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
     refused = {each.where[:2] for each in refusals}
@@ -172,7 +172,7 @@ def _create_spec(entry: Any) -> ProbeSpec:
     if kind == SERVICE:
         target = {"service": entry.service} | ({"as": entry.as_} if entry.as_ else {})
     elif kind != LAYER_PROBES:
-        target = probe_fields.get_values(getattr(entry, kind))
+        target = probe_schema.get_values(getattr(entry, kind))
         create_target(kind, target)
         if kind == "http" and "secret" not in target and PLACEHOLDER in target["url"]:
             raise ValueError(f"{PLACEHOLDER} needs the key secret with a reference")

@@ -42,7 +42,7 @@ from meshkit.services.exports import export_objects, export_reader, export_remov
 from meshkit.services.exports.export_objects import COMPONENT, DNS_SERVER, GROUP, VERSIONS, get_ref
 from meshkit.services.exports.pod import import_writer
 from meshkit.services.exports.pod.export_documents import IMPORT_FAILED
-from meshkit.services.expose import exposure_verification, proxy_index, proxy_installation, proxy_objects, proxy_status
+from meshkit.services.expose import exposure_verification, proxy_installation, proxy_objects, proxy_status
 from meshkit.services.expose.planning.exposure_objects import is_current
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
 from meshkit.services.expose.pod.proxy_view import is_within
@@ -208,7 +208,7 @@ def find_outdated(
 def _install(context: Context, dc: Datacenter) -> None:
     kube = context.kube[dc.name]
     zone = context.federation.zone
-    proxy_index.add(context, dc, list_shared_places([dc.name]))
+    proxy_installation.add_to_index(context, dc, list_shared_places([dc.name]))
     for manifest, _ in list(_compare(context, dc)):
         kube.apply(manifest)
     export_zones.forward(context, dc, zone)

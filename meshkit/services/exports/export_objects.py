@@ -199,7 +199,6 @@ PROGRAM = Program(
         "meshkit/services/exports/pod/*.py",
         "meshkit/services/expose/planning/*.py",
         "meshkit/services/expose/pod/proxy_view.py",
-        "meshkit/services/expose/pod/hop_series.py",
         "meshkit/services/expose/pod/proxy_names.py",
         "meshkit/services/expose/pod/record_format.py",
         "meshkit/services/expose/pod/status_page.py",

@@ -15,7 +15,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
-from meshkit.services.exports.pod import export_documents, export_merge
+from meshkit.services.exports.pod import export_documents, export_entries
 from meshkit.services.exports.pod.export_documents import PEERS, State
 
 
@@ -36,7 +36,7 @@ class Reading:
             callers = tuple(each for each in exposure.callers if (each.datacenter, exposure.full_name) in imported)
             return replace(exposure, callers=callers)
 
-        return tuple(narrow(each.exposure) for each in export_merge.merge(entries, sorted(entries), zone))
+        return tuple(narrow(each.exposure) for each in export_entries.merge(entries, sorted(entries), zone))
 
     def add_to(self, context: Context) -> Context:
         """Return a context whose federation has the exported Services."""

@@ -19,7 +19,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import export_objects, export_zones
 from meshkit.services.exports.export_objects import COMPONENT, get_ref
 from meshkit.services.exports.pod.export_reconciler import Condition, create_status
-from meshkit.services.expose import proxy_index, proxy_installation
+from meshkit.services.expose import proxy_installation
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL
 from meshkit.services.expose.proxy_config import find_places
 
@@ -32,7 +32,9 @@ TURNED_OFF = Condition(
 def is_installed(context: Context, dc: Datacenter) -> bool:
     """Return whether a cluster may have objects for ServiceExports."""
     place = Place(dc.name, SHARED_NAMESPACE)
-    return place not in find_places(context.federation.exposures) and place in proxy_index.read(context, dc)
+    return place not in find_places(context.federation.exposures) and place in proxy_installation.read_index(
+        context, dc
+    )
 
 
 def find_unwanted(context: Context) -> list[Datacenter]:

@@ -26,7 +26,7 @@ from meshkit.base.model.exposure import DEFAULT, NONE, ExposeRequest, Exposure, 
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.expose import headless_members, proxy_config, proxy_namespaces, proxy_ports, served_services
+from meshkit.services.expose import headless_members, proxy_config, proxy_namespaces, served_services
 from meshkit.services.expose.planning.exposure_objects import is_own_service
 from meshkit.services.expose.planning.service_specs import is_headless
 from meshkit.services.expose.pod.proxy_names import PROXY
@@ -82,7 +82,7 @@ def add(
         new = served_services.apply_headless(context, service_found, new, request, keeps_absent=keeps_absent)
     elif names:
         ports = served_services.read_ports(context, without(old, gone, ()), [sources[each] for each in names], request)
-        ports = proxy_ports.assign(context.federation.exposures, old, ports, new)
+        ports = served_services.assign_proxy_ports(context.federation.exposures, old, ports, new)
         new = replace(new, ports=ports, affinity=served_services.read_affinity(context, new))
     if new.jwt and any(port.protocol == "tcp" for port in new.ports):
         raise UsageError(

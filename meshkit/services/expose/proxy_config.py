@@ -23,7 +23,7 @@ from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, GATEWAY_SER
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state_files import DAMAGE
-from meshkit.services.expose.planning import caller_rules, site_configs
+from meshkit.services.expose.planning import exposure_objects, site_configs
 from meshkit.services.expose.planning.site_configs import ENDPOINT_RANGES, POLICY_ENTRIES, ControllerSettings, Site
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY
 from meshkit.services.expose.pod.proxy_view import Json
@@ -91,7 +91,7 @@ def describe_site(federation: Federation, dc: Datacenter, place: Place) -> Site:
 
 def list_policy_warnings(federation: Federation, dc: Datacenter, place: Place) -> list[str]:
     """Return a warning for each caller of a namespace's own proxies that loses ports on EKS."""
-    texts = caller_rules.describe_excess(describe_site(federation, dc, place), federation.exposures, {})
+    texts = exposure_objects.describe_excess(describe_site(federation, dc, place), federation.exposures, {})
     fix = "delete these exposures and expose them again with equal callers, which gives them adjacent ports"
     return [f"in namespace {place.namespace}, {text}; {fix}" for text in texts.values()]
 

@@ -4,18 +4,22 @@ A run lists the namespaces in the index, creates their tokens, and writes their 
 proxies in Consul's catalog, from which the mesh gateways get their routes. Then it passes on the traffic rules, writes
 the intentions, removes unused proxies, and waits until the others have applied their configuration.
 
+Each cluster's index lists a namespace before its proxies are created, and until they are gone. So a later run can
+finish an interrupted one without searching all namespaces.
+
 meshkit creates no namespace for a team, except in the new clusters of a recovery, where no user can have deleted it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import json
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
-from meshkit.base.kubernetes import kubectl
+from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
@@ -28,17 +32,17 @@ from meshkit.mesh.consul import capabilities
 from meshkit.mesh.federation import server_policy
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_components import find_oldest_version
-from meshkit.probes.pod.expected_exposures import INDEX
+from meshkit.probes.pod.expected_exposures import IMPORTS_KEY, INDEX
 from meshkit.services.expose import (
     proxy_admission,
     proxy_config,
     proxy_credentials,
-    proxy_index,
     proxy_namespaces,
     proxy_status,
     proxy_updates,
     traffic_rules,
 )
+from meshkit.services.expose.planning.exposure_objects import create_document
 from meshkit.services.expose.planning.site_configs import get_identity
 from meshkit.services.expose.pod import status_page
 from meshkit.services.expose.pod.consul_tasks import create_writes
@@ -53,7 +57,7 @@ def is_needed(context: Context) -> bool:
     """Return whether the federation has exposures, or proxies that an interrupted run has left."""
     if context.federation.all_exposures:
         return True
-    return any(context.try_each(partial(proxy_index.read, context))[0].values())
+    return any(context.try_each(partial(read_index, context))[0].values())
 
 
 def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ...]:
@@ -92,7 +96,7 @@ def act(context: Context, required: Collection[Place] | None = None) -> None:
     shared = context.federation.shared_places
     awaited = places if required is None else required
     required = shared if required is None else required
-    context.each(lambda dc: proxy_index.add(context, dc, places))
+    context.each(lambda dc: add_to_index(context, dc, places))
     context.each(partial(server_policy.update, context))
     proxy_credentials.write_tokens(context)
     absent = proxy_namespaces.find_absent(context, places)
@@ -160,7 +164,7 @@ def check_shared_namespace(federation: Federation) -> None:
 
 def remove_all(context: Context, dc: Datacenter) -> None:
     """Remove all proxies and imported Services from a cluster, without Consul."""
-    errors = _uninstall_each(context, proxy_index.read(context, dc))
+    errors = _uninstall_each(context, read_index(context, dc))
     proxy_namespaces.raise_all([*errors.values()])
     for name in (RULES, INDEX):
         if context.kube[dc.name].get(ref := Ref("ConfigMap", name, dc.namespace)):
@@ -202,7 +206,7 @@ def _wait(context: Context, place: Place) -> None:
 
 def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
     """Return the namespaces to clear. Shared proxies stay listed until ``federate`` has removed their controller."""
-    unused = {*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)}
+    unused = {*read_index(context, dc)} - {*find_places(context.federation.all_exposures)}
     shared = Place(dc.name, SHARED_NAMESPACE)
     if shared in unused and context.kube[dc.name].get(Ref("ServiceAccount", CONTROLLER, SHARED_NAMESPACE)):
         unused.remove(shared)
@@ -217,7 +221,7 @@ def _remove_unused(context: Context, dc: Datacenter) -> proxy_namespaces.Errors:
     for place in sorted(removed):
         context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
     if removed:
-        proxy_index.write(context, dc, set(proxy_index.read(context, dc)) - removed)
+        write_index(context, dc, set(read_index(context, dc)) - removed)
     return errors
 
 
@@ -260,7 +264,7 @@ def _register(consul: Consul, place: Place, address: str) -> None:
 def _find_lost_namespaces(context: Context) -> list[Place]:
     """Return the missing namespaces of new clusters. Omit exposures that users have abandoned in the other clusters."""
     absent = proxy_namespaces.find_absent(context, find_places(context.federation.exposures))
-    listed = {place for found in context.each(partial(proxy_index.read, context)).values() for place in found}
+    listed = {place for found in context.each(partial(read_index, context)).values() for place in found}
     deleted = listed & absent.keys()  # a new cluster lists no namespaces yet
     used = []
     for each in context.federation.exposures:
@@ -298,3 +302,32 @@ RECOVER_NAMESPACES = Step(
     is_independent=True,
 )
 """A step that must run before those for proxies."""
+
+
+def read_index(context: Context, dc: Datacenter) -> list[Place]:
+    """Return the namespaces that may have proxies."""
+    return proxy_config.read_document(
+        context, dc, INDEX, lambda namespaces=(): [Place(dc.name, name) for name in namespaces]
+    )[0]
+
+
+def write_index(context: Context, dc: Datacenter, places: Iterable[Place]) -> None:
+    """Store the namespaces with proxies, and the exposures that each one calls. Alerts expect metrics for these."""
+    kube = context.kube[dc.name]
+    namespaces = sorted({place.namespace for place in places if place.datacenter == dc.name})
+    called = [
+        {"namespace": place.namespace, "exposure": each.full_name}
+        for each in context.federation.all_exposures
+        for place in each.callers
+        if place.datacenter == dc.name and each.split()
+    ]
+    wanted = create_document(INDEX, dc.namespace, {"namespaces": namespaces})
+    wanted["data"][IMPORTS_KEY] = json.dumps(called)
+    found = kube.get(Ref("ConfigMap", INDEX, dc.namespace))
+    if (found or namespaces) and get_value(found, "data") != wanted["data"]:
+        kube.apply(wanted)
+
+
+def add_to_index(context: Context, dc: Datacenter, places: Iterable[Place]) -> None:
+    """Add those of the namespaces that are in this cluster."""
+    write_index(context, dc, [*read_index(context, dc), *places])

@@ -1,10 +1,13 @@
-"""Read what an exposure takes from its Service: ports, protocols, session affinity and members. Change nothing.
+"""Read an exposure's ports, protocols, session affinity and members from its Service, and assign ports in the proxies.
 
 All serving clusters must agree on the ports and protocols, because a request can go to any of them. A port keeps its
-stored protocol unless the request sets one.
+stored protocol unless the request sets one. A headless Service has only one serving cluster, because a member's name
+leads to one pod. Its ports always pass as TCP. Nothing here changes a cluster.
 
-A headless Service has only one serving cluster, because a member's name leads to one pod. Its ports always pass as TCP,
-and each member gets its own ports in the proxies.
+Each exposed port, and each port of a member, gets its own port in the proxies. That port is stored with its exposure,
+and is the same in all calling namespaces. Exposures with the same callers share blocks, so that a NetworkPolicy needs
+few ranges. The operator owns all these exposures, so the free ports follow from the stored ones alone.
+``listener_ports`` serves teams that don't trust each other, and so needs shares, rests and a state of its own.
 """
 
 from __future__ import annotations
@@ -17,13 +20,23 @@ from dataclasses import replace
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, kubectl
-from meshkit.base.model.exposure import PROTOCOLS, ExposedPort, ExposeRequest, Exposure, Member, Place, Source
+from meshkit.base.model.exposure import (
+    PROTOCOLS,
+    ExposedPort,
+    ExposeRequest,
+    Exposure,
+    Member,
+    Place,
+    Source,
+    split_all,
+)
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import headless_members, proxy_namespaces, proxy_ports
+from meshkit.services.expose import headless_members, proxy_namespaces
 from meshkit.services.expose.headless_members import HeadlessService
 from meshkit.services.expose.planning.exposure_objects import is_own_service
 from meshkit.services.expose.planning.service_specs import APP_PROTOCOLS, MAX_MEMBERS, MAX_PORT, detect_protocol
+from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 
 
 def has_affinity(services: Iterable[Manifest | None]) -> bool:
@@ -222,7 +235,7 @@ def with_members(known: Sequence[Exposure], exposure: Exposure, hostnames: Seque
             hint="split it into several Services, or expose a Service with a cluster IP for the same pods",
             scope=str(exposure.servers[0]),
         )
-    return proxy_ports.assign_to_members(known, replace(exposure, members=tuple(map(Member, hostnames))))
+    return assign_member_ports(known, replace(exposure, members=tuple(map(Member, hostnames))))
 
 
 def refresh_members(context: Context, exposure: Exposure, known: Sequence[Exposure]) -> Exposure:
@@ -252,3 +265,51 @@ def describe_member_changes(old: Exposure | None, new: Exposure) -> Iterator[str
         yield f"add members of {new.hostname}: {headless_members.describe(added)}"
     if removed := [name for name in before if name not in new.hostnames]:
         yield f"remove members of {new.hostname}: {headless_members.describe(removed)}"
+
+
+MAX_PORTS = 1000
+"""A limit that keeps the desired state below the size limit of its Secret."""
+
+BLOCK_SIZE = 64
+"""MAX_PORTS take 16 ranges in a NetworkPolicy."""
+
+
+def assign_proxy_ports(
+    known: Sequence[Exposure], old: Exposure, ports: Sequence[ExposedPort], new: Exposure | None = None
+) -> tuple[ExposedPort, ...]:
+    """Keep the proxies' ports of existing ports, and give new ports free ones. ``new`` has changed callers."""
+    kept = {port.port: port.proxy_port for port in old.ports}
+    free = _list_free(known, new or old, len(ports) - len(kept), "select fewer ports with --port")
+    return tuple(replace(port, proxy_port=kept.get(port.port) or next(free)) for port in ports)
+
+
+def assign_member_ports(known: Sequence[Exposure], new: Exposure) -> Exposure:
+    """Return the exposure of a headless Service, whose members keep the ports that they have in ``known``."""
+    before = next((each.split() for each in known if each.name == new.name), ())
+    kept = {(each.member, port.port): port.proxy_port for each in before for port in each.ports}
+    hint = f"each of the {len(new.members)} members needs {len(new.ports)} of them; select fewer ports with --port"
+    free = _list_free(known, new, len(new.members) * len(new.ports) - len(kept), hint)
+    members = []
+    for name in new.hostnames:
+        proxy_ports = tuple(kept.get((name, port.port)) or next(free) for port in new.ports)
+        members.append(Member(name, proxy_ports))
+    return replace(new, members=tuple(members))
+
+
+def _list_free(known: Sequence[Exposure], new: Exposure, added: int, hint: str) -> Iterator[int]:
+    """Return the free ports: first in the blocks of exposures with the same callers, then in empty blocks."""
+    used = {port.proxy_port for each in split_all(known) for port in each.ports}
+    if len(used) + added > MAX_PORTS:
+        raise UsageError(f"a federation can expose at most {MAX_PORTS} ports", hint)
+    alike = [each for each in known if each.name == new.name or _get_callers(each) == _get_callers(new)]
+    own = {port.proxy_port for each in split_all(alike) for port in each.ports}
+    others = used - own
+    blocks = [range(start, start + BLOCK_SIZE) for start in IMPORT_PORTS[:-BLOCK_SIZE:BLOCK_SIZE]]
+    blocks.sort(key=lambda block: (not others.isdisjoint(block), own.isdisjoint(block)))
+    return (number for block in blocks for number in block if number not in used)
+
+
+def _get_callers(exposure: Exposure) -> set[object]:
+    """Return what decides the rules for an exposure's ports. The proxies' own namespace needs no rule."""
+    admitted = {*exposure.allowed, *exposure.allowed_ranges}
+    return {*admitted, *exposure.callers} if admitted else set()

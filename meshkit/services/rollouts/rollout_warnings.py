@@ -18,7 +18,7 @@ from meshkit.deploy.app_yaml import Expose, Release
 from meshkit.deploy.release_plans import Target
 from meshkit.deploy.routed_services import PODS_LABEL, SUFFIX
 from meshkit.services.expose.planning.service_specs import get_declared_protocol
-from meshkit.services.rollouts import caller_limits
+from meshkit.services.rollouts import release_exposures
 
 
 def require_tests(release: Release, entry: Expose, exposure: Exposure, target: Target) -> None:
@@ -104,7 +104,7 @@ def check_objects(name: str, objects: Sequence[Manifest]) -> Iterator[str]:
             )
     if any(key in BACKEND_CONFIGS for key in service["metadata"].get("annotations") or ()):
         return
-    for each in caller_limits.find_ingresses(objects, name):
+    for each in release_exposures.find_ingresses(objects, name):
         yield (
             f"Ingress {get_name(each)} reaches Service {name} through the proxies. A cloud's load balancer then can't "
             "use the readiness probe as its health check. Set the health check's path, on GKE with a BackendConfig"

@@ -27,14 +27,14 @@ READ_RESULTS = {
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
     "probes/transport/search_workers.py": "the probe reads the future, unless it has already failed with a timeout",
     "diagnosis/trace/exposed/pod/request_program.py": "it reads all results, and the first exception ends the program",
-    "probes/pod/agent_pages.py": "it reads all results, and the first exception fails the page",
+    "probes/pod/agent_daemon.py": "it reads all results, and the first exception fails the page",
     "services/expose/pod/direct_tests.py": "it reads all results, and the first exception fails the page",
     "diagnosis/trace/plain/pod/trace_program.py": "it reads all futures, and the first exception ends the program",
 }
 """The files that may create futures without ``threads.Pool``."""
 
 IGNORE_EXCEPTIONS = {
-    "diagnosis/capture/link_layers.py": "scapy raises any type for an invalid packet, which is counted as skipped",
+    "diagnosis/capture/packet_headers.py": "scapy raises any type for an invalid packet, which is counted as skipped",
     "probes/transport/probe_loop.py": "it closes a probe whose result is already recorded",
 }
 

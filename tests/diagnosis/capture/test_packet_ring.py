@@ -10,7 +10,7 @@ import pytest
 from scapy.layers.inet import ICMP, IP, TCP, UDP, IPOption_NOP
 from scapy.layers.inet6 import ICMPv6DestUnreach, ICMPv6EchoRequest, ICMPv6PacketTooBig, ICMPv6TimeExceeded, IPv6
 
-from meshkit.diagnosis.capture.pod import packet_ring
+from meshkit.diagnosis.capture.pod import capture_program
 
 V4, V6 = IP(src="10.0.0.1", dst="10.0.0.2"), IPv6(src="fd00::1", dst="fd00::2")
 ETHERNET = 1
@@ -73,23 +73,23 @@ STEPS: dict[int, Callable[[Machine, int, int, int], None]] = {
 }
 
 
-def kept(program: packet_ring.Program, packet: bytes, *, device: int = ETHERNET) -> int:
+def kept(program: capture_program.FilterProgram, packet: bytes, *, device: int = ETHERNET) -> int:
     """Return how many bytes of a packet the kernel copies."""
     protocol = 0x86DD if packet[:1] and packet[0] >> 4 == 6 else 0x0800
-    machine = Machine(packet, {packet_ring.PROTOCOL: protocol, packet_ring.DEVICE_TYPE: device})
+    machine = Machine(packet, {capture_program.PROTOCOL: protocol, capture_program.DEVICE_TYPE: device})
     try:
         while True:
             code, yes, no, k = program[machine.at]
-            if code in {packet_ring.RETURN, packet_ring.RETURN_A}:
-                return min(k if code == packet_ring.RETURN else machine.a, len(packet))
+            if code in {capture_program.RETURN, capture_program.RETURN_A}:
+                return min(k if code == capture_program.RETURN else machine.a, len(packet))
             machine.at += 1
             STEPS[code](machine, yes, no, k)
     except OutsideError:
         return 0
 
 
-def program(*ports: int) -> packet_ring.Program:
-    return packet_ring.create_filter(ports)
+def program(*ports: int) -> capture_program.FilterProgram:
+    return capture_program.create_filter(ports)
 
 
 @pytest.mark.parametrize("ip", [V4, V6], ids=["IPv4", "IPv6"])
@@ -148,11 +148,11 @@ def test_packet_between_gateway_ports_is_copied() -> None:
 
 def test_large_packet_is_truncated() -> None:
     packet = bytes(V4 / TCP(sport=40000, dport=8443) / (b"x" * 60000))
-    assert kept(program(8443), packet) == packet_ring.MAX_LENGTH
+    assert kept(program(8443), packet) == capture_program.MAX_LENGTH
 
 
 def test_loopback_is_dropped() -> None:
-    assert kept(program(8443), bytes(V4 / TCP(dport=8443)), device=packet_ring.LOOPBACK) == 0
+    assert kept(program(8443), bytes(V4 / TCP(dport=8443)), device=capture_program.LOOPBACK) == 0
 
 
 def test_later_fragments_are_dropped() -> None:
@@ -165,7 +165,7 @@ def test_truncated_packet_is_dropped() -> None:
 
 def test_jumps_stay_within_program() -> None:
     # The kernel rejects programs with jumps beyond their end.
-    for count in range(1, packet_ring.MAX_PORTS + 1):
+    for count in range(1, capture_program.MAX_PORTS + 1):
         code = program(*range(1, count + 1))
         for place, (operation, yes, no, _) in enumerate(code):
             farthest = max(yes, no)
@@ -176,4 +176,4 @@ def test_jumps_stay_within_program() -> None:
 @pytest.mark.parametrize("ports", [(), tuple(range(1, 18))])
 def test_invalid_number_of_ports_is_rejected(ports: tuple[int, ...]) -> None:
     with pytest.raises(ValueError, match="expected 1 to 16"):
-        packet_ring.create_filter(ports)
+        capture_program.create_filter(ports)

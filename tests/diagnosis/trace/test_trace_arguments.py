@@ -7,7 +7,7 @@ import pytest
 from fakes.servers import CertificateFiles
 from meshkit.api.traces.trace_options import parse_options
 from meshkit.base.errors import UsageError
-from meshkit.diagnosis.trace.plain.collect.source_pod import Proxy, find_proxy
+from meshkit.diagnosis.trace.plain.collect.source_access import Proxy, find_proxy
 from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target
 from meshkit.diagnosis.trace.trace_arguments import parse_arguments, parse_plain_source
 

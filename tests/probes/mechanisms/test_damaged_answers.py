@@ -14,8 +14,7 @@ from fuzz import replay
 from fuzz.mutation import mutate
 from fuzz.targets import dns_answer, http1, http2
 from meshkit.probes.mechanisms.dns import parse_answer
-from meshkit.probes.mechanisms.http import HttpTarget
-from meshkit.probes.mechanisms.http_checks import HttpCheck
+from meshkit.probes.mechanisms.http import HttpCheck, HttpTarget
 from probes import responders
 from probes.once import observe
 

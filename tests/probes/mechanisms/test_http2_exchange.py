@@ -12,7 +12,7 @@ from h2.errors import ErrorCodes
 
 from meshkit.base.protocols.http2 import Call
 from meshkit.probes.mechanisms.http import HttpTarget
-from meshkit.probes.mechanisms.http_request import build_request
+from meshkit.probes.mechanisms.http_messages import build_request
 from meshkit.probes.transport.probe_loop import ITEMS_PER_TURN
 from probes import http2_server, responders
 from probes.authority import Authority, server_context

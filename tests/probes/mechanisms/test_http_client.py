@@ -13,8 +13,7 @@ from hypothesis import strategies as st
 
 from meshkit.probes.mechanisms import http_client
 from meshkit.probes.mechanisms.http import HttpTarget
-from meshkit.probes.mechanisms.http_request import build_request
-from meshkit.probes.mechanisms.http_response import Body, HttpResponse
+from meshkit.probes.mechanisms.http_messages import Body, HttpResponse, build_request
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import ITEMS_PER_TURN, WAIT_FOR_KEY, Wait

@@ -10,7 +10,7 @@ from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import estimate_episodes
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Evidence, Records, check_line
-from meshkit.probes.pod.live_expectations import ExpectationState
+from meshkit.probes.pod.live_results import ExpectationState
 from probes.outages.simulation import START, Fault, Simulation, layers, target
 
 PAIR = layers("aks", "eks")

@@ -15,7 +15,7 @@ from meshkit.probes.pod.live_results import Job
 from meshkit.probes.pod.outages import outage_notifications
 from meshkit.probes.pod.outages.outage_notifications import Receiver, RejectedError, Sender
 from meshkit.probes.pod.outages.outage_storage import check_line
-from meshkit.probes.pod.result_chunks import read_results
+from meshkit.probes.pod.result_store import read_results
 from probes import responders
 from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
 from probes.pod import tls

@@ -13,7 +13,7 @@ import pytest
 from fakes.faults import signal_other_thread
 from linux_only import needs_linux
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.probes.pod.result_chunks import read_results
+from meshkit.probes.pod.result_store import read_results
 from probes import responders
 from probes.pod.agents import DEADLINE_S, Agent, probe, until
 from probes.pod.servers import FakeKubernetes, serving

@@ -9,12 +9,12 @@ import pytest
 
 from meshkit.base.pod.log import QueryError
 from meshkit.base.pod.pod_server import Server, create_json_page, create_text_page
-from meshkit.probes.pod import agent_pages
+from meshkit.probes.pod import agent_daemon
 
 
 def collect(monkeypatch, port, uids):
-    monkeypatch.setattr(agent_pages, "PROXY_URL", agent_pages.PROXY_URL.replace("9100", str(port)))
-    return json.loads(b"".join(agent_pages.collect_proxy_statuses(dict.fromkeys(uids, "127.0.0.1")).parts))
+    monkeypatch.setattr(agent_daemon, "PROXY_URL", agent_daemon.PROXY_URL.replace("9100", str(port)))
+    return json.loads(b"".join(agent_daemon.collect_proxy_statuses(dict.fromkeys(uids, "127.0.0.1")).parts))
 
 
 def test_page_has_only_whole_statuses(monkeypatch):
@@ -23,10 +23,10 @@ def test_page_has_only_whole_statuses(monkeypatch):
         f"/status/{good}": lambda _: create_json_page({"rules": 1}),
         f"/status/{failing}": lambda _: create_json_page({"rules": 1}, 503),
         f"/status/{foreign}": lambda _: create_text_page("Node Exporter"),
-        f"/status/{large}": lambda _: create_json_page({"config": "a" * agent_pages.PROXY_MAX_BYTES}),
+        f"/status/{large}": lambda _: create_json_page({"config": "a" * agent_daemon.PROXY_MAX_BYTES}),
     }
     assert f"/status/{replaced}" not in pages
-    monkeypatch.setattr(agent_pages, "PROXY_TIMEOUT_S", 60)
+    monkeypatch.setattr(agent_daemon, "PROXY_TIMEOUT_S", 60)
     with Server(("127.0.0.1", 0), pages) as server:
         threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
         found = collect(monkeypatch, server.server_address[1], uids)
@@ -35,7 +35,7 @@ def test_page_has_only_whole_statuses(monkeypatch):
 
 
 def test_silent_pods_are_omitted(monkeypatch):
-    monkeypatch.setattr(agent_pages, "PROXY_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(agent_daemon, "PROXY_TIMEOUT_S", 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         assert collect(monkeypatch, silent.getsockname()[1], [str(uuid4()) for _ in range(40)]) == {}
 
@@ -45,4 +45,4 @@ def test_silent_pods_are_omitted(monkeypatch):
 )
 def test_query_cannot_choose_port_or_path(uid, address):
     with pytest.raises(QueryError):
-        agent_pages.collect_proxy_statuses({uid: address})
+        agent_daemon.collect_proxy_statuses({uid: address})

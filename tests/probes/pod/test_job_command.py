@@ -12,7 +12,7 @@ import pytest
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.pod import agent_config
 from meshkit.probes.pod.job_command import append_results
-from meshkit.probes.pod.result_chunks import KEY, read_results
+from meshkit.probes.pod.result_store import KEY, read_results
 from meshkit.probes.sample import Series
 from probes import responders
 from probes.authority import Authority, server_context

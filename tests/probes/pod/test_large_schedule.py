@@ -11,7 +11,7 @@ import pytest
 
 from charts import rendering
 from linux_only import needs_linux
-from meshkit.probes import packed_schedule
+from meshkit.probes.pod import agent_schedule
 from meshkit.probes.probe import Probe, create_target
 from meshkit.probes.sample import Series
 from probes.pod.agents import Agent, until
@@ -28,8 +28,8 @@ def create_probe(number: int, port: int) -> dict[str, object]:
 def store_largest(kubernetes: FakeKubernetes, port: int, window_s: float) -> str:
     """Store a schedule of nearly the largest size, and return its digest."""
     text = json.dumps({"probes": [create_probe(number, port) for number in range(PROBES)], "window_s": window_s})
-    assert 0.95 < len(text) / packed_schedule.MAX_UNPACKED_BYTES < 1
-    kubernetes.set("mesh-probe-schedule", {"binaryData": {"probes.json.gz": packed_schedule.pack_text(text)}})
+    assert 0.95 < len(text) / agent_schedule.MAX_UNPACKED_BYTES < 1
+    kubernetes.set("mesh-probe-schedule", {"binaryData": {"probes.json.gz": agent_schedule.pack_text(text)}})
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 
 

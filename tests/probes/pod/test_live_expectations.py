@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from meshkit.probes.evaluation.probe_summary import Summary
-from meshkit.probes.pod.live_expectations import ExpectationState, SeriesExpectations
+from meshkit.probes.pod.live_results import ExpectationState, SeriesExpectations
 from meshkit.probes.sample import Sample, Series
 
 SERIES = Series("aks", "eks", "web", "http")

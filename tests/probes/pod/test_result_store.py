@@ -19,8 +19,16 @@ from meshkit.base.errors import MeshkitError
 from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
 from meshkit.probes.pod import agent_config, result_store
 from meshkit.probes.pod.config_map_client import ConfigMapClient
-from meshkit.probes.pod.result_chunks import KEY, MAX_BYTES, read_results
-from meshkit.probes.pod.result_store import SEGMENT, History, OpenWindow, Store, choose_windows
+from meshkit.probes.pod.result_store import (
+    KEY,
+    MAX_BYTES,
+    SEGMENT,
+    History,
+    OpenWindow,
+    Store,
+    choose_windows,
+    read_results,
+)
 from meshkit.probes.sample import Sample, Series
 from probes.pod import tls
 from probes.pod.servers import NAMESPACE, TOKEN, FakeKubernetes

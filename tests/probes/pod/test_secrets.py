@@ -6,8 +6,7 @@ import json
 import pytest
 
 from meshkit.base.errors import NotFoundError, UnreachableError
-from meshkit.probes import packed_schedule
-from meshkit.probes.pod import agent_config
+from meshkit.probes.pod import agent_config, agent_schedule
 from meshkit.probes.probe import Probe, create_target
 from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import CONSENT, SecretReference
@@ -49,7 +48,7 @@ def test_agent_follows_secret_and_sends_nothing_else(agent, kubernetes):
         assert agent.ask("/health")["prober"] == prober
         pages = [agent.get(path) for path in ("/metrics", "/results", "/recent", "/health", "/outages")]
     assert list_tokens(site) == {"canary1", "canary2"}
-    copy = packed_schedule.unpack_text((agent.folder / "data/schedule.packed").read_text())
+    copy = agent_schedule.unpack_text((agent.folder / "data/schedule.packed").read_text())
     assert "canary" not in str([pages, agent.events, copy])
 
 

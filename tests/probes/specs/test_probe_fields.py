@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.specs.probe_fields import is_expected_secret, is_sent_secret
+from meshkit.probes.specs.probe_schema import is_expected_secret, is_sent_secret
 
 
 @pytest.mark.parametrize(

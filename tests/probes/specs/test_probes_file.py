@@ -25,7 +25,7 @@ from meshkit.probes import mechanisms
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs import probe_fields, probe_schema, probes_file
+from meshkit.probes.specs import probe_schema, probes_file
 from meshkit.probes.specs.probe_schema import KINDS, MAX_ENTRIES, MECHANISMS
 from meshkit.probes.specs.probes_file import MAX_PER_SECOND, MAX_SERIES, calculate_load
 
@@ -107,7 +107,7 @@ def test_dash_reads_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_all_mechanism_fields_have_types(mechanism: str) -> None:
-    form = probe_fields.create_schema(mechanism)
+    form = probe_schema.create_schema(mechanism)
     assert set(form.model_fields) == {field.name for field in fields(mechanisms.get_target_class(mechanism))}
     assert all(field.description for field in form.model_fields.values())
 

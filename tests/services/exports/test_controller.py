@@ -13,9 +13,15 @@ from meshkit.base.model.exposure import SHARED_NAMESPACE, STANDARD_ZONE
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.lab import lab_images
 from meshkit.services.exports import export_objects
-from meshkit.services.exports.pod import controller_plans, export_documents, export_merge, import_writer, listener_ports
+from meshkit.services.exports.pod import (
+    controller_plans,
+    export_documents,
+    export_entries,
+    import_writer,
+    listener_ports,
+)
 from meshkit.services.exports.pod.export_documents import Entry, Listeners, Port, State
-from meshkit.services.expose.planning import caller_rules, site_configs
+from meshkit.services.expose.planning import exposure_objects, site_configs
 from meshkit.services.expose.pod.proxy_view import View
 
 KEY = "backend_shop.80"
@@ -122,7 +128,7 @@ def test_estimate_covers_configuration_and_state(length, count, members):
     )
 
     def measure(entries):
-        exposures = [each.exposure for each in export_merge.merge({clusters[0]: entries}, clusters, STANDARD_ZONE)]
+        exposures = [each.exposure for each in export_entries.merge({clusters[0]: entries}, clusters, STANDARD_ZONE)]
         ports, _ = listener_ports.assign(Listeners(), exposures, (), {}, now=0)
         config = site_configs.create_config(
             replace(SITE, datacenter=clusters[0]), [each.with_listeners(ports.by_key) for each in exposures]
@@ -178,7 +184,9 @@ def test_switches_and_ranges_reach_all_proxies(mesh):
     for port in (imported, mesh.read_ports("eks", "exports")[KEY]):
         assert (port["affinity"], port["keeps_failing_pods"]) == (True, True)
     assert mesh.read_condition("eks", "Limited")["status"] == "False"
-    assert caller_rules.read_access(*mesh.clusters["aks"].every("NetworkPolicy"))["10.2.0.0/16"] == {imported["listen"]}
+    assert exposure_objects.read_access(*mesh.clusters["aks"].every("NetworkPolicy"))["10.2.0.0/16"] == {
+        imported["listen"]
+    }
 
     mesh.export("eks", annotations={"meshkit.dev/mistyped": ""})
     assert "ipBlock" not in json.dumps(mesh.clusters["eks"].every("NetworkPolicy"))

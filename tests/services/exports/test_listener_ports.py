@@ -11,7 +11,7 @@ from fakes.exports import SITE, STATE
 from meshkit.base.model.exposure import ExposedPort, SharedExposure
 from meshkit.services.exports.pod import export_documents, listener_ports
 from meshkit.services.exports.pod.export_documents import Listeners
-from meshkit.services.expose.planning import caller_rules, exposure_objects
+from meshkit.services.expose.planning import exposure_objects
 from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 
 TEAMS = ("shop", "bank", "web")
@@ -43,7 +43,7 @@ class Cluster:
     def run_pass(self, after_s=1, mentioned=()):
         """Return the namespaces that lack ports."""
         self.now += after_s
-        opened = caller_rules.read_access(self.policy)
+        opened = exposure_objects.read_access(self.policy)
         for caller, ports in opened.items():
             self._opened[caller] |= dict.fromkeys(ports, self.now)
         before = self.ports.by_key
@@ -53,7 +53,7 @@ class Cluster:
         complete = [each for each in self.imports.values() if by_key.keys() >= set(each.list_keys())]
         exposures = [each.with_listeners(by_key) for each in complete]
         self.policy = exposure_objects.create_policy(SITE, exposures, reserved)
-        self.excess = caller_rules.describe_excess(SITE, exposures, reserved)
+        self.excess = exposure_objects.describe_excess(SITE, exposures, reserved)
         self._check(complete, before)
         return {each.namespace for each in self.imports.values() if each not in complete}
 
@@ -61,7 +61,7 @@ class Cluster:
         return sum(len(rule["ports"]) for rule in self.policy["spec"]["ingress"] if repr(caller) in repr(rule))
 
     def _check(self, exposures, before):
-        access = caller_rules.read_access(self.policy)
+        access = exposure_objects.read_access(self.policy)
         recently = self.now - listener_ports.REST_S
         for each in exposures:
             for key in each.list_keys():

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.deploy import routed_services
-from meshkit.services.rollouts import caller_limits, rollout_warnings
+from meshkit.services.rollouts import release_exposures, rollout_warnings
 
 BACKEND = {"service": {"name": "backend"}}
 
@@ -66,4 +66,4 @@ def test_backend_config_ends_warning():
     ],
 )
 def test_ingress_of_cloud_is_recognized(ingress, platform, expected):
-    assert bool(caller_limits.describe_outside_access(create_service(), [ingress], platform)) == expected
+    assert bool(release_exposures.describe_outside_access(create_service(), [ingress], platform)) == expected

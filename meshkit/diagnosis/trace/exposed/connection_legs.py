@@ -15,7 +15,7 @@ from itertools import pairwise
 from statistics import median_low
 
 from meshkit.base.model.thresholds import SLOW_STEP_S, is_breaking, is_lossy
-from meshkit.services.expose.pod.hop_series import REFUSED, RESENT, SILENT, UNANSWERED, Series
+from meshkit.services.expose.pod.status_page import REFUSED, RESENT, SILENT, UNANSWERED, Series
 
 SLOW = "were slow"
 DELAYS = frozenset({SLOW, RESENT})

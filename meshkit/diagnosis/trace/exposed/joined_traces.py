@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.engine.cause import Finding, find_family
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, HopResult, PathService
 from meshkit.diagnosis.trace.exposed.causes.import_causes import ACCESS, CONTINUES, EGRESS_DENIED, NOT_EXPOSED
 from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH
-from meshkit.diagnosis.trace.plain.plain_findings import PLAIN_PATH
+from meshkit.diagnosis.trace.plain.plain_diagnosis import PLAIN_PATH
 from meshkit.services.expose.pod.proxy_names import PROXY
 
 BEFORE: frozenset[Hop] = frozenset({"source pod", "dns", "egress policy", "network", "load balancer", "ingress policy"})

@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Fin
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed.causes.import_causes import REPAIR_ZONE
 from meshkit.diagnosis.trace.exposed.causes.proxy_causes import LOGS
-from meshkit.diagnosis.trace.exposed.collect import namespace_proxies, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
 from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import read_pods
 from meshkit.diagnosis.trace.exposed.exposed_diagnosis import diagnose_ports
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, ExposedEvidence, Proxies
@@ -229,7 +229,7 @@ def _explain_import(subject: Subject) -> Conclusion | None:
         return Conclusion(denial.text, "restore the proxies' NetworkPolicy: meshkit federate")
     service = f"{cluster_ip}:{path.port.port}"
     direct = [f"{pod.address}:{port}" for pod in side.pods if pod.ready]
-    results = proxy_connections.connect(subject.context, side, [service, *direct])
+    results = namespace_proxies.connect(subject.context, side, [service, *direct])
     opened = {at for at, result in results.items() if result == CONNECTED or result.startswith(REFUSAL)}
     if failed := [each for each in direct if each not in opened]:
         return Conclusion(

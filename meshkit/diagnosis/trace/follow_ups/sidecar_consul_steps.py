@@ -25,7 +25,7 @@ from meshkit.diagnosis.trace.engine.cause import SERVER_LOGS, Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.follow_ups import cluster_steps, sidecar_pod_steps, sidecar_subject
 from meshkit.diagnosis.trace.follow_ups.sidecar_subject import Subject
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, path_settings, request_progress
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import list_gateways
 from meshkit.diagnosis.trace.mesh.collect.consul_view_reader import NO_SERVICE, WAN_TIMEOUT_S
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import GATEWAYS, REPLICATION, Entries, PathEnd
@@ -88,7 +88,7 @@ def _list_customizations(side: PathEnd, service: str) -> Iterator[str]:
     for kind, entries in side.consul.entries.items():
         for name in sorted({service, "global", path_settings.MESH}.intersection(entries)):
             yield from (f"{key} in {kind} {name}" for key in _list_custom_keys(entries[name]))
-    if sidecar := path_components.find_sidecar(side):
+    if sidecar := sidecar_evidence.find_sidecar(side):
         configs = [sidecar.config, *(each.config for each in sidecar.upstreams)]
         yield from (f"{key} in the registration of {sidecar.id}" for key in dict.fromkeys(_list_custom_keys(configs)))
 
@@ -316,7 +316,7 @@ def explain_roots(subject: Subject) -> Conclusion | None:
     if roots and not frozenset.intersection(*roots):
         secondary = subject.move(next(side for side in evidence.sides if not side.primary), CONTROL_PLANE)
         return explain_replication(secondary) or quote_error(r"(?i)intermediate|root|connect\.ca", secondary)
-    for side, hop in path_components.list_sidecars(evidence):
+    for side, hop in sidecar_evidence.list_sidecars(evidence):
         trusted = side.sidecar.trusted if side.sidecar else frozenset()
         if trusted and side.consul and side.consul.roots and trusted.isdisjoint(side.consul.roots):
             text = f"the {hop} trusts no CA root of its own datacenter"

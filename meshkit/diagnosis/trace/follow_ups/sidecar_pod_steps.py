@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.follow_ups import cluster_steps, sidecar_subject
 from meshkit.diagnosis.trace.follow_ups.sidecar_subject import Subject
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components
+from meshkit.diagnosis.trace.mesh import measurement_keys, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.collect.path_end_reader import find_pod
 from meshkit.diagnosis.trace.plain.network_policies import Flow, Party
 from meshkit.mesh.consul import envoy_admin
@@ -159,7 +159,7 @@ def explain_dropped(subject: Subject) -> Conclusion | None:
             return None
         flows = [Flow(each, Party(public[0]), public[1]) for each in cluster_steps.read_parties(kube, subject.pods)]
         return cluster_steps.explain_flows(kube, flows, otherwise)
-    if subject.finding.hop == "destination sidecar" and (entry := path_components.find_sidecar(side)):
+    if subject.finding.hop == "destination sidecar" and (entry := sidecar_evidence.find_sidecar(side)):
         clients = list_manifests(side.gateway_pods if evidence.route.crosses else [evidence.source.pod])
         return cluster_steps.explain_policies(kube, clients, subject.pods, entry.port, otherwise)
     return cluster_steps.explain_policies(
@@ -226,7 +226,7 @@ def compare_gateways(subject: Subject) -> Conclusion | None:
     if working and len(working) == len(results):
         fix = "remove the failed target from the load balancer in the cloud console"
         return Conclusion("all gateway pods respond in their own cluster", fix)
-    unresponsive = path_components.find_unresponsive_pods(evidence, prefix)
+    unresponsive = sidecar_evidence.find_unresponsive_pods(evidence, prefix)
     return _compare(subject, list_manifests(pod for pod, _ in results if pod.address in unresponsive), working)
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from meshkit.base.model.problems import Hop
-from meshkit.diagnosis.trace.mesh import path_components, request_progress, sidecar_evidence
+from meshkit.diagnosis.trace.mesh import request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import ConsulView, Entries, Evidence, PathEnd
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.config_entries import ANY, INTENTIONS
@@ -131,8 +131,8 @@ def _list_upstream_settings(evidence: Evidence, timeout: str) -> Iterator[Settin
     side = evidence.source
     route = evidence.route
     if timeout == CONNECT_TIMEOUT:
-        upstream = path_components.find_upstream(side, route)
-        sidecar = path_components.find_sidecar(side)
+        upstream = sidecar_evidence.find_upstream(side, route)
+        sidecar = sidecar_evidence.find_sidecar(side)
         if upstream and sidecar:
             yield from _read(
                 fields=upstream.config, key="connect_timeout_ms", kind="", name=sidecar.id, parent="the upstream's "
@@ -166,7 +166,7 @@ def _list_local_settings(side: PathEnd, service: str, timeout: str) -> Iterator[
     if timeout not in LOCAL_KEYS:
         return
     key, field = LOCAL_KEYS[timeout]
-    if sidecar := path_components.find_sidecar(side):
+    if sidecar := sidecar_evidence.find_sidecar(side):
         yield from _read(sidecar.config, key, "", sidecar.id)
     yield from _read(_get_entry(side, SERVICE_DEFAULTS, service), field, SERVICE_DEFAULTS, service)
     yield from _read(_get_entry(side, PROXY_DEFAULTS, "global").get("Config"), key, PROXY_DEFAULTS, "global")
@@ -247,7 +247,7 @@ def list_request_timeouts(evidence: Evidence) -> Iterator[Timeout]:
     answering = sidecar_evidence.find_responder(evidence)
     if request is None or evidence.succeeded or request.ended == "timeout":
         return
-    for proxy, side, hop in path_components.envoys(evidence):
+    for proxy, side, hop in sidecar_evidence.list_path_envoys(evidence):
         listener = sidecar_evidence.find_listener(evidence, hop)
         if listener is None or (request.status and hop != answering):
             continue
@@ -272,7 +272,7 @@ def list_request_timeouts(evidence: Evidence) -> Iterator[Timeout]:
 
 def list_connect_timeouts(evidence: Evidence) -> Iterator[Timeout]:
     """Yield a timeout for each Envoy that aborted a connection on the path."""
-    for proxy, side, hop in path_components.envoys(evidence):
+    for proxy, side, hop in sidecar_evidence.list_path_envoys(evidence):
         clusters = request_progress.find_target_clusters(proxy, evidence)
         expired = [each for each in clusters if proxy.growth(f"cluster.{each.name}.", "upstream_cx_connect_timeout")]
         if expired:

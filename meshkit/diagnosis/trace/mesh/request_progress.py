@@ -7,7 +7,7 @@ import re
 from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.common.consul_catalog import ChainTarget
 from meshkit.diagnosis.trace.engine.hops import ServiceRef
-from meshkit.diagnosis.trace.mesh import path_components
+from meshkit.diagnosis.trace.mesh import sidecar_evidence
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.consul.consul_names import service_sni
 from meshkit.mesh.consul.envoy_admin import EnvoyCluster, Proxy
@@ -184,7 +184,7 @@ def _find_last_hop_at_source(evidence: Evidence) -> Hop:
         if not evidence.route.crosses:
             return "destination sidecar"
         is_unread = source.gateway is None or evidence.find_error("source gateway") is not None
-        is_bypassed = path_components.find_gateway_mode(evidence) == "remote"
+        is_bypassed = sidecar_evidence.find_gateway_mode(evidence) == "remote"
         return "source gateway" if is_unread or is_bypassed else "source sidecar"
     return "source sidecar" if has_accepted_upstream(source.sidecar, evidence) else "lookup"
 

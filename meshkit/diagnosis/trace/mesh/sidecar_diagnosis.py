@@ -25,8 +25,7 @@ from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, HopResult, Tested, Verdict
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES, sidecar_service_causes
-from meshkit.diagnosis.trace.mesh.path_components import envoys
-from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, PathEnd
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, PathEnd, list_path_envoys
 
 
 def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:
@@ -211,7 +210,7 @@ def _get_time(evidence: Evidence, hop: Hop) -> float | None:
 
 def _describe(evidence: Evidence, hop: Hop) -> str:
     if "sidecar" in hop or "gateway" in hop:
-        proxy = next((proxy for proxy, _, at in envoys(evidence) if at == hop), None)
+        proxy = next((proxy for proxy, _, at in list_path_envoys(evidence) if at == hop), None)
         if proxy is None:
             return "can't read the Envoy's admin interface"
         flags = f", response flags {', '.join(proxy.flags)}" if proxy.flags else ""

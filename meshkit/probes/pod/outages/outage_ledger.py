@@ -18,8 +18,7 @@ from meshkit.probes.outages.episode_detection import Observation, SeriesTracker,
 from meshkit.probes.outages.outage_grouping import get_address
 from meshkit.probes.outages.outage_records import Episode, Evidence, Kind, Outage, Records
 from meshkit.probes.outages.outage_settings import RESOLVE_AFTER_S, Webhook
-from meshkit.probes.pod.live_expectations import STATISTICS_PROBES, STATISTICS_S, ExpectationState
-from meshkit.probes.pod.live_results import Job
+from meshkit.probes.pod.live_results import STATISTICS_PROBES, STATISTICS_S, ExpectationState, Job
 from meshkit.probes.pod.outages.failing_requests import Reading, RequestTracker
 from meshkit.probes.pod.outages.outage_notifications import Sender, is_over, is_settled
 from meshkit.probes.pod.outages.outage_storage import Ongoing

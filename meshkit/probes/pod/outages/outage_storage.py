@@ -12,8 +12,7 @@ from meshkit.probes.outages.outage_records import Records
 from meshkit.probes.pod import agent_config, result_store
 from meshkit.probes.pod.config_map_client import ConfigMapClient
 from meshkit.probes.pod.outages.outage_notifications import Notifier
-from meshkit.probes.pod.result_chunks import Json, create_chunk, create_config_map, read_results
-from meshkit.probes.pod.result_store import LABELS, Store
+from meshkit.probes.pod.result_store import LABELS, Json, Store, create_chunk, create_config_map, read_results
 
 PAST = "-outages"
 CHANGES = "-changes"

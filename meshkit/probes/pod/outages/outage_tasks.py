@@ -18,7 +18,6 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.pod.log import log_event
-from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import Observation
 from meshkit.probes.outages.outage_records import Records
@@ -26,8 +25,7 @@ from meshkit.probes.outages.outage_settings import OutageSettings, Webhook
 from meshkit.probes.pod import agent_config, agent_schedule
 from meshkit.probes.pod.agent_schedule import ProbeSchedule
 from meshkit.probes.pod.config_map_client import ConfigMapClient
-from meshkit.probes.pod.live_expectations import ExpectationState
-from meshkit.probes.pod.live_results import Job, merge_labels
+from meshkit.probes.pod.live_results import ExpectationState, Job, merge_labels
 from meshkit.probes.pod.outages.failing_requests import ProxyReader
 from meshkit.probes.pod.outages.outage_evidence import ChangeReader, read_effects
 from meshkit.probes.pod.outages.outage_ledger import RECENT_S, Ledger
@@ -255,7 +253,7 @@ def send_test_message(settings: agent_config.Config) -> int:
 def _send(settings: agent_config.Config) -> None:
     api = ConfigMapClient(settings.kubernetes)
     outages = agent_schedule.parse(
-        packed_schedule.read(api.get(settings.kubernetes.schedule), packed_schedule.PROBES)
+        agent_schedule.read_document(api.get(settings.kubernetes.schedule), agent_schedule.PROBES_KEY)
     ).outages
     if outages.webhook is None:
         raise MeshkitError("the schedule has no webhook")

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.base.model.exposure import SHARED_NAMESPACE, SharedExposure, expose_controllers
 from meshkit.base.pod.log import log_bug
-from meshkit.services.exports.pod import export_merge, listener_ports
+from meshkit.services.exports.pod import export_entries, listener_ports
 from meshkit.services.exports.pod.export_documents import (
     IMPORT_FAILED,
     NO_ROOM,
@@ -28,10 +28,17 @@ from meshkit.services.exports.pod.export_documents import (
     Problem,
     State,
 )
-from meshkit.services.exports.pod.export_entries import NOT_ALLOWED, RefusedError, create_entry, find_pods, refresh
-from meshkit.services.exports.pod.export_merge import Memo, MergedService
+from meshkit.services.exports.pod.export_entries import (
+    NOT_ALLOWED,
+    Memo,
+    MergedService,
+    RefusedError,
+    create_entry,
+    find_pods,
+    refresh,
+)
 from meshkit.services.exports.pod.watched_objects import Inventory, get_full_name
-from meshkit.services.expose.planning import caller_rules
+from meshkit.services.expose.planning import exposure_objects
 from meshkit.services.expose.planning.site_configs import ControllerSettings
 from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR
 from meshkit.services.expose.pod.proxy_view import Import
@@ -180,7 +187,7 @@ class Plan:
     refusals: Mapping[str, RefusedError]
     is_held: bool = False
     """Whether only the state may change, because the entries behind existing imports are lost."""
-    reserved: caller_rules.Access = field(default_factory=dict)
+    reserved: exposure_objects.Access = field(default_factory=dict)
 
 
 def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, answers: Entries, now: float) -> Plan:
@@ -194,15 +201,15 @@ def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, 
     if lost := list(_find_lost_answers(settings, stored, entries)):
         return Plan(replace(before, entries=entries, problems=lost), services={}, refusals={}, is_held=True)
     merged = [
-        *map(export_merge.describe_controller, expose_controllers(settings.clusters, settings.zone)),
-        *export_merge.merge(entries, settings.clusters, settings.zone, memo),
+        *map(export_entries.describe_controller, expose_controllers(settings.clusters, settings.zone)),
+        *export_entries.merge(entries, settings.clusters, settings.zone, memo),
     ]
     namespaces = _list_namespaces(settings, found)
     place = settings.site.place
     exposures = [each.exposure for each in merged]
     exposures = [each for each in exposures if place in each.callers and each.namespace in namespaces]
     wanted = {each.full_name: each.list_keys() for each in exposures}
-    opened = caller_rules.read_access(stored.policy)
+    opened = exposure_objects.read_access(stored.policy)
     ports, reserved = listener_ports.assign(
         before.listeners, exposures, _list_mentioned_ports(found, stored), opened, now
     )
@@ -255,11 +262,11 @@ def _localize(settings: ControllerSettings, merged: MergedService, ports: Mappin
 
 
 def _find_crowded_callers(
-    settings: ControllerSettings, imported: Sequence[SharedExposure], reserved: caller_rules.Access
+    settings: ControllerSettings, imported: Sequence[SharedExposure], reserved: exposure_objects.Access
 ) -> Iterator[Problem]:
     """Yield a problem for one import of each caller. It is no error, because EKS may use another network plugin."""
     fix = "admit this caller to fewer exports, or re-create its ServiceExports, which gives them adjacent ports"
-    for caller, text in caller_rules.describe_excess(settings.site, imported, reserved).items():
+    for caller, text in exposure_objects.describe_excess(settings.site, imported, reserved).items():
         name = next(each.full_name for each in imported if caller in (*each.allowed, *each.allowed_ranges))
         yield Problem(name, TOO_MANY_RANGES, f"{text}; {fix}", is_error=False)
 

@@ -21,8 +21,7 @@ from meshkit.base.pod.pod_kubernetes import ApiClient
 from meshkit.base.redaction import shorten
 from meshkit.services.exports.pod import controller_plans, export_documents
 from meshkit.services.exports.pod.export_documents import DAMAGE, IMPORT_FAILED, PEERS, Entries, Entry, Problem
-from meshkit.services.exports.pod.export_entries import CLUSTERS_ANNOTATION, RefusedError
-from meshkit.services.exports.pod.export_merge import Memo, MergedService
+from meshkit.services.exports.pod.export_entries import CLUSTERS_ANNOTATION, Memo, MergedService, RefusedError
 from meshkit.services.exports.pod.import_writer import Attempt, Importer, Writer
 from meshkit.services.exports.pod.watched_objects import Inventory, get_full_name
 from meshkit.services.expose.planning import exposure_objects, site_configs

@@ -23,7 +23,7 @@ from meshkit.base.pod.log import StatusError, log_event
 from meshkit.base.pod.pod_kubernetes import APPLY, ApiClient, ignore_absence
 from meshkit.clusters.backends.kube_paths import KINDS, build_path
 from meshkit.services.exports.pod.export_documents import Entry, Port
-from meshkit.services.exports.pod.export_merge import MergedService, match_ports
+from meshkit.services.exports.pod.export_entries import MergedService, match_ports
 from meshkit.services.exports.pod.watched_objects import WATCHES, Inventory, get_full_name
 from meshkit.services.expose.planning import exposure_objects
 from meshkit.services.expose.planning.exposure_objects import is_current, is_own_service

@@ -15,7 +15,7 @@ from itertools import pairwise
 
 from meshkit.base.model.exposure import SharedExposure
 from meshkit.services.exports.pod.export_documents import Listeners
-from meshkit.services.expose.planning.caller_rules import Access, list_ranges
+from meshkit.services.expose.planning.exposure_objects import Access, list_ranges
 from meshkit.services.expose.planning.site_configs import create_digest
 from meshkit.services.expose.pod.proxy_names import IMPORT_PORTS
 

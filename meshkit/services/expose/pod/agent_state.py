@@ -14,13 +14,12 @@ from typing import Any, TypedDict, Unpack
 from meshkit.base.pod.log import ProgramError
 from meshkit.services.expose.pod.cached_values import ConsulValues
 from meshkit.services.expose.pod.envoy_lines import Endings
-from meshkit.services.expose.pod.hop_series import Series
 from meshkit.services.expose.pod.peer_routing import PeerReport, Routing, Routings
 from meshkit.services.expose.pod.proxy_names import CONTROLLER_EXPOSURES
 from meshkit.services.expose.pod.proxy_view import Address, Avoidance, Import, View
 from meshkit.services.expose.pod.recent_outcomes import Failures
 from meshkit.services.expose.pod.record_format import Sampling
-from meshkit.services.expose.pod.status_page import Outcomes
+from meshkit.services.expose.pod.status_page import Outcomes, Series
 
 
 class MissingObjectError(ProgramError):

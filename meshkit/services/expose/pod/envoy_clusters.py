@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from meshkit.services.expose.pod import envoy_tracing
+from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_http import PINGS, create_http2, create_upstream_options, get_http2
 from meshkit.services.expose.pod.envoy_parts import (
     NO_LIMITS,
@@ -84,7 +84,7 @@ def has_wire(view: View, port: Import, identity: str) -> bool:
 
 def create_clusters(view: View) -> Iterator[Json]:
     """Yield all clusters."""
-    yield from envoy_tracing.create_clusters(view)
+    yield from envoy_telemetry.create_collector_clusters(view)
     for identity in view.peers:
         yield _create_peer_cluster(view, identity)
         yield _create_patient_cluster(view, identity)

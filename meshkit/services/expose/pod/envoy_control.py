@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import RequestError
-from meshkit.services.expose.pod import envoy_lines, envoy_logs, filter_chains
+from meshkit.services.expose.pod import envoy_lines, envoy_telemetry, filter_chains
 from meshkit.services.expose.pod.envoy_clusters import create_clusters
 from meshkit.services.expose.pod.envoy_http import RUNTIME, create_jwt_filter
 from meshkit.services.expose.pod.envoy_listeners import create_alive_listener, create_listeners, list_lost_owners
@@ -91,7 +91,7 @@ class Files:
         Path("bootstrap.json").write_text(json.dumps(bootstrap), encoding="ascii")
         if not Path(envoy_lines.LOG).exists():
             os.mkfifo(envoy_lines.LOG)
-        self._write("runtime", [envoy_logs.create_runtime(View())])
+        self._write("runtime", [envoy_telemetry.create_runtime(View())])
         self._write("clusters", [])
         self._write("listeners", [])
 
@@ -104,7 +104,7 @@ class Files:
         roots = {"trusted_ca": {"inline_string": view.roots}}
         self._write("roots", [typed(f"{TLS}.Secret", name="roots", validation_context=roots)])
         self._write("leaf", [typed(f"{TLS}.Secret", name="leaf", tls_certificate=leaf)])
-        self._write("runtime", [envoy_logs.create_runtime(view)])
+        self._write("runtime", [envoy_telemetry.create_runtime(view)])
         self._write("jwt", [create_jwt_filter(view)])
         self._write("clusters", create_clusters(view))
         self._write("overflow", [create_overflow_routes(view, routings)])

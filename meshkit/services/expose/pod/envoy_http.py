@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_logs, envoy_tracing
+from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_parts import (
     ALPN_STATE,
@@ -174,7 +174,9 @@ def create_entrance(view: View, port: Import) -> Json:
         http_protocol_options=HTTP1 | old_clients | {"ignore_http_11_upgrade": IGNORED_UPGRADES},
         common_http_protocol_options=MAX_HEADERS | {"idle_timeout": "0s"},
         local_reply_config={"mappers": [too_large, _create_reply_mapper("source", ALWAYS)]},
-        **_add_record(view, envoy_logs.create_entrance_access_log(port), envoy_logs.create_entrance_record(port)),
+        **_add_record(
+            view, envoy_telemetry.create_entrance_access_log(port), envoy_telemetry.create_entrance_record(port)
+        ),
     )
 
 
@@ -183,10 +185,10 @@ def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
     deny_all = create_extension("rbac", "filters.http.rbac.v3.RBAC", rules={})
     filters = [deny_all, JWT_FILTER, HTTP_RECEIVER, GRPC_STATS]
     copies = [{"append": create_header(HASH_HEADER, f"%REQ({CLIENT_HEADER})%")}]
-    if envoy_logs.has_record(view):
-        filters.insert(0, envoy_logs.ID_RECEIVER)
-        copies += envoy_logs.COPY_ID
-    logs = envoy_logs.create_routes_access_log(envoy_logs.SERVING)
+    if envoy_telemetry.has_record(view):
+        filters.insert(0, envoy_telemetry.ID_RECEIVER)
+        copies += envoy_telemetry.COPY_ID
+    logs = envoy_telemetry.create_routes_access_log(envoy_telemetry.SERVING)
     return _create_manager(
         view,
         "destination",
@@ -194,7 +196,7 @@ def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
         [*copies, REMOVE_OWN],
         http2_protocol_options=create_http2(view.limits["window_bytes"]) | PINGS,
         **(LINGER if is_for_uploads else {}),
-        **_add_record(view, logs, envoy_logs.create_exit_record()),
+        **_add_record(view, logs, envoy_telemetry.create_exit_record()),
     )
 
 
@@ -203,7 +205,7 @@ def create_loopback(view: View, routes: str) -> Json:
     rds = {"route_config_name": routes, "config_source": create_source(routes)}
     more: Json = {}
     if routes == "overflow":
-        more = LINGER | envoy_logs.create_routes_access_log(envoy_logs.CALLING)
+        more = LINGER | envoy_telemetry.create_routes_access_log(envoy_telemetry.CALLING)
     return _create_manager(view, "source", [UPLOAD_MARKER, GRPC_STATS], [], stat_prefix=routes, rds=rds, **more)
 
 
@@ -215,7 +217,7 @@ def create_alive_responder() -> Json:
 
 
 def _add_record(view: View, settings: Json, log: Json) -> Json:
-    return {"access_log": [*settings["access_log"], log]} if envoy_logs.has_record(view) else settings
+    return {"access_log": [*settings["access_log"], log]} if envoy_telemetry.has_record(view) else settings
 
 
 def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: Sequence[Json], **more: Any) -> Json:
@@ -239,7 +241,7 @@ def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: S
         "server_header_transformation": "PASS_THROUGH",
         "local_reply_config": {"mappers": [broken, _create_reply_mapper(side, ALWAYS)]},
     }
-    return create_extension("http", MANAGER, **envoy_tracing.add_tracer(view, settings | more))
+    return create_extension("http", MANAGER, **envoy_telemetry.add_tracer(view, settings | more))
 
 
 def _create_header_keeper(mutations: Sequence[Json]) -> Json:

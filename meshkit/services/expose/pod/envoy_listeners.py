@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_logs, envoy_serving
+from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_serving, envoy_telemetry
 from meshkit.services.expose.pod.envoy_clusters import get_calling_attempts, has_wire
 from meshkit.services.expose.pod.envoy_parts import (
     BUFFER,
@@ -70,7 +70,7 @@ def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
         routing = routings[each["key"]]
         yield from _create_wires(view, each, routing)
         choice = _create_entrance(view, each, routing)
-        logs = [envoy_logs.create_text_log(envoy_lines.LISTENER_FORMAT)]
+        logs = [envoy_telemetry.create_text_log(envoy_lines.LISTENER_FORMAT)]
         yield _create_listener(f"import.{each['listen']}", choice, create_address(ANY, each["listen"]), access_log=logs)
 
 
@@ -117,7 +117,7 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> Choice:
     if port["protocol"] != "tcp":
         return choose_always(create_chain(key, [envoy_http.create_entrance(view, port)]))
     if not routing.weights:
-        logs = envoy_logs.create_tcp_access_logs(view, port)
+        logs = envoy_telemetry.create_tcp_access_logs(view, port)
         # A filter whose cluster doesn't exist closes connections too, and can log them.
         return choose_always(create_chain(key, [create_tcp_proxy("", logs, cluster="none")]) if logs else CLOSED)
     return choose_by_weight([(_create_tcp_chain(view, port, name), weight) for name, weight in routing.weights.items()])
@@ -129,7 +129,7 @@ def _create_tcp_chain(view: View, port: Import, datacenter: str) -> Json:
     filters = [envoy_affinity.create_sender(list_alpn(port, view.config["identity"]))] if has_affinity(port) else []
     proxy = create_tcp_proxy(
         envoy_lines.CALLING_FORMAT,
-        envoy_logs.create_tcp_access_logs(view, port),
+        envoy_telemetry.create_tcp_access_logs(view, port),
         cluster=f"to.{path}",
         max_connect_attempts=get_calling_attempts(view, [port["peers"][datacenter]]).number,
     )

@@ -9,7 +9,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_logs
+from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HASH_POLICY, USE_HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_clusters import RESPONSIVE_ATTEMPTS, SHORT_ATTEMPTS, get_calling_attempts
 from meshkit.services.expose.pod.envoy_http import CLIENT_HEADER, CLOSE, KEPT, NO_RETRY_HEADER, PREFIX
@@ -63,7 +63,7 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
         key = port["key"]
         attempts = _get_request_attempts(view, routings[key], port["peers"].values())
         forward = partial(_forward, f"to.{key}", attempts=attempts)
-        mark = envoy_logs.mark_route(view, port)
+        mark = envoy_telemetry.mark_route(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
             routes.append({"match": match, **forward({name: 1}), **mark})
@@ -144,7 +144,7 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
         ]
     else:
         routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
-    common = {"name": key, "typed_per_filter_config": guards} | envoy_logs.mark_route(view, export)
+    common = {"name": key, "typed_per_filter_config": guards} | envoy_telemetry.mark_route(view, export)
     return [each | common for each in routes]
 
 
@@ -157,8 +157,8 @@ def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Js
         return [{"match": _match_connect(key), **_forward("peer", peers, attempts)}]
 
     headers = [CLIENT] if has_affinity(port) else []
-    if envoy_logs.has_record(view):
-        headers.append(envoy_logs.create_id(view, port))
+    if envoy_telemetry.has_record(view):
+        headers.append(envoy_telemetry.create_id(view, port))
     client = {"request_headers_to_add": headers}
     forward = _forward(f"to.{key}", routing.weights, attempts) | client
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]

@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 
-from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_logs
+from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_telemetry
 from meshkit.services.expose.pod.envoy_http import create_upstream_options, get_http2
 from meshkit.services.expose.pod.envoy_parts import (
     ANY_TCP_PORT,
@@ -199,7 +199,7 @@ def _create_tcp_filters(view: View, export: Export, datacenter: str) -> list[Jso
     key = export["key"]
     proxy = create_tcp_proxy(
         envoy_lines.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
-        envoy_logs.create_tcp_access_logs(view, export, caller=datacenter),
+        envoy_telemetry.create_tcp_access_logs(view, export, caller=datacenter),
         cluster=f"app.{key}",
         max_connect_attempts=get_serving_attempts(export).number,
         **(envoy_affinity.HASH_POLICY if has_affinity(export) else {}),

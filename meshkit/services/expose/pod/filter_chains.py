@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from meshkit.services.expose.pod import envoy_logs
+from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_parts import UNLIMITED, create_extension, encode
 from meshkit.services.expose.pod.proxy_view import Json
 
@@ -166,6 +166,6 @@ def create_tcp_proxy(
         stat_prefix="tcp",
         idle_timeout="0s",
         max_connect_attempts=max_connect_attempts,
-        access_log=[envoy_logs.create_text_log(log_format), *access_logs] if log_format else list(access_logs),
+        access_log=[envoy_telemetry.create_text_log(log_format), *access_logs] if log_format else list(access_logs),
         **settings,
     )

@@ -27,7 +27,10 @@ from typing import NamedTuple
 from meshkit.base.pod.log import QueryError
 from meshkit.services.expose.pod import detours
 from meshkit.services.expose.pod.agent_state import SharedState
-from meshkit.services.expose.pod.hop_series import (
+from meshkit.services.expose.pod.proxy_names import MESH_PORT
+from meshkit.services.expose.pod.proxy_view import VALID_PORTS, Address, View
+from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
+from meshkit.services.expose.pod.status_page import (
     CALLING,
     DAMAGED,
     REFUSED,
@@ -38,9 +41,6 @@ from meshkit.services.expose.pod.hop_series import (
     HopsPage,
     Series,
 )
-from meshkit.services.expose.pod.proxy_names import MESH_PORT
-from meshkit.services.expose.pod.proxy_view import VALID_PORTS, Address, View
-from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
 
 SPREAD_S = 3.0
 MAX_RATE = 250

@@ -30,7 +30,6 @@ from meshkit.services.expose.pod import (
     envoy_control,
     envoy_lines,
     health_pages,
-    hop_series,
     hop_tester,
     record_format,
     self_tests,
@@ -254,7 +253,7 @@ class PageServer(Server):
             "/traffic": self._get_traffic,
             record_format.PAGE: agent.recorder.create_page,
             "/request": self._send_request,
-            hop_series.PAGE: self._test_hops,
+            status_page.HOPS_PAGE: self._test_hops,
             direct_tests.PAGE: direct_tests.DirectTester(lambda: agent.state.get().view),
         }
         super().__init__(("", AGENT_PORT), {path: partial(_call, each) for path, each in public.items()})

@@ -1,15 +1,20 @@
-"""Define the page ``/status`` of a proxy's agent, and the causes of the errors on it.
+"""Define the pages ``/status`` and ``/hops`` of a proxy's agent, and the causes of the errors on them.
 
-The page has what Envoy has applied, the state of each port in each datacenter, and what the agent's own tests have
+``/status`` has what Envoy has applied, the state of each port in each datacenter, and what the agent's own tests have
 found. Commands wait on it after a change, and checks and traces evaluate it without sending a request. The agent
 derives its metrics from the same page with the same functions, so that metrics and commands report the same codes.
+
+On ``/hops``, a proxy reports its test connections to gateways and to other proxies, as a ``Series`` for each address.
 """
 
-# Without the import of annotations, TypedDict can tell which keys are required.
+from __future__ import annotations
+
 from typing import NotRequired, TypedDict
 
-from meshkit.services.expose.pod.hop_series import Series
 from meshkit.services.expose.pod.proxy_names import DENIED, DRAINED, NO_HOST, NO_KEYS, NO_PODS, UNKNOWN, UNREACHABLE
+
+# Without the import of annotations, TypedDict can tell which keys are required.
+
 
 REASONS = {
     NO_PODS: "application_no_pods",
@@ -138,3 +143,36 @@ CONSUL_TASKS = ("consul", "registration")
 def get_error_cause(status: ProxyStatus, task: str) -> str:
     """Return the code of the cause for a task's error. Without a reported one, only the task tells it."""
     return status.get("error_causes", {}).get(task, CONSUL_FAILED if task in CONSUL_TASKS else TASK_FAILED)
+
+
+HOPS_PAGE = "/hops"
+CALLING = "calling"
+SERVING = "serving"
+
+# How a test connection can go wrong. Each text completes "3 of 100 connections".
+REFUSED = "were refused"
+UNANSWERED = "timed out"
+RESET = "were reset or closed"
+SILENT = "opened, but got no answer"
+DAMAGED = "got a damaged answer"
+RESENT = "lost a packet"
+
+
+class Series(TypedDict):
+    """The test connections to one address."""
+
+    faults: dict[str, int]
+    times_s: list[float]
+    """How long each connection without a fault waited for its answer."""
+    rtt_s: float
+    """The shortest round trip that the kernel has measured, or 0."""
+
+
+class HopsPage(TypedDict):
+    """The series by ``HOST:PORT``. ``hop_tester.run`` describes the groups."""
+
+    proxies: dict[str, Series]
+    gateways: dict[str, Series]
+    through: dict[str, Series]
+    pods: dict[str, Series]
+    back: dict[str, Series]

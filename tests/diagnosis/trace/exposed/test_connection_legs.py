@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.exposed import connection_legs
 from meshkit.diagnosis.trace.exposed.collect.replica_tests import DOUBTFUL, USUAL
 from meshkit.diagnosis.trace.exposed.connection_legs import Entry, Leg
 from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes
-from meshkit.services.expose.pod.hop_series import REFUSED, RESENT, RESET, SILENT, UNANSWERED
+from meshkit.services.expose.pod.status_page import REFUSED, RESENT, RESET, SILENT, UNANSWERED
 
 PATH = (Entry.SOURCE_GATEWAY, Entry.LINK, Entry.BALANCER, Entry.DESTINATION_GATEWAY, Entry.SERVING_PROXY)
 NETWORK = (Entry.LINK, Entry.BALANCER, Entry.RETURN)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshkit.diagnosis.trace.exposed.proxy_egress import find_blocking
+from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import find_blocking_policies
 from meshkit.services.expose.pod.proxy_names import POD_LABELS
 
 
@@ -24,4 +24,4 @@ from meshkit.services.expose.pod.proxy_names import POD_LABELS
 )
 def test_policy_blocks_only_if_no_rule_can_match(spec, blocks):
     policy = {"metadata": {"name": "limit"}, "spec": {"policyTypes": ["Egress"], **spec}}
-    assert find_blocking([policy], {"app": "web"}, 21000) == ["limit"] * blocks
+    assert find_blocking_policies([policy], {"app": "web"}, 21000) == ["limit"] * blocks

@@ -11,8 +11,8 @@ from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, NOW, POD, SE
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
 from meshkit.diagnosis.trace.common.pod_history import PathRestart, list_restarts
+from meshkit.diagnosis.trace.plain.collect.dns_readings import find_forward
 from meshkit.diagnosis.trace.plain.collect.proxy_log import parse_idle_limit
-from meshkit.diagnosis.trace.plain.corefile import find_forward
 from meshkit.diagnosis.trace.plain.path_record import Forwarding, Origin, ReplicaSet, Upstream
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose

@@ -8,7 +8,7 @@ from fakes.kube import FakeCluster
 from fakes.plain_cluster import put_pod
 from meshkit.base.errors import UsageError
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
-from meshkit.diagnosis.trace.plain.collect.source_pod import find_pod, read_environment
+from meshkit.diagnosis.trace.plain.collect.source_access import find_pod, read_environment
 from meshkit.diagnosis.trace.plain.plain_arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.plain_diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence

@@ -18,12 +18,12 @@ from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.removal import datacenter_removal
-from meshkit.probes import packed_schedule
 from meshkit.probes.control import schedule_release
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.outages.outage_records import Episode
 from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.pod import agent_schedule
 from meshkit.probes.pod.outages.outage_ledger import Recorder
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import SecretReference
@@ -69,9 +69,9 @@ def notes(world: FakeFederation) -> list[str]:
     return [event.text for event in world.events if isinstance(event, Note) and "schedule" in event.text]
 
 
-@pytest.fixture(params=[packed_schedule.MAX_PLAIN_BYTES, 0], ids=["plain", "compressed"])
+@pytest.fixture(params=[agent_schedule.MAX_PLAIN_BYTES, 0], ids=["plain", "compressed"])
 def any_size(request, monkeypatch):
-    monkeypatch.setattr(packed_schedule, "MAX_PLAIN_BYTES", request.param)
+    monkeypatch.setattr(agent_schedule, "MAX_PLAIN_BYTES", request.param)
 
 
 @pytest.mark.usefixtures("any_size")

@@ -7,8 +7,8 @@ import pytest
 
 from meshkit.base.model.exposure import ExposedPort, Exposure, Member, Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.services.expose import proxy_config, proxy_ports
-from meshkit.services.expose.planning import caller_rules, exposure_objects
+from meshkit.services.expose import proxy_config, served_services
+from meshkit.services.expose.planning import exposure_objects
 
 EKS = Datacenter("eks", "eks", primary=True, platform="eks")
 FEDERATION = Federation(name="mesh", datacenters=(EKS,))
@@ -59,9 +59,9 @@ def test_churn_of_members_stays_within_limit(seed):
         number = random.randrange(30)
         members = tuple(Member(f"db-{each}") for each in range(random.randrange(8)))
         new = replace(expose([0], allowed=(f"team-{number % 3}",), headless=True, members=members), name=f"s{number}")
-        known[number] = proxy_ports.assign_to_members(list(known.values()), new)
+        known[number] = served_services.assign_member_ports(list(known.values()), new)
         policy = create_policy(list(known.values()))
         assert not list_warnings(known.values())
         alike = [each for each in known.values() if each.allowed == new.allowed]
         ports = {member.proxy_ports[0] for each in alike for member in each.members}
-        assert caller_rules.read_access(policy)[new.allowed[0]] == ports
+        assert exposure_objects.read_access(policy)[new.allowed[0]] == ports

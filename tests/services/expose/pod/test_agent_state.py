@@ -7,11 +7,10 @@ from types import NoneType, UnionType
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from meshkit.services.expose.pod.agent_state import Applied, Observations, SharedState, Snapshot, ViewChanges
-from meshkit.services.expose.pod.hop_series import Series
 from meshkit.services.expose.pod.peer_routing import PeerReport
 from meshkit.services.expose.pod.proxy_agent import Agent
 from meshkit.services.expose.pod.proxy_view import View
-from meshkit.services.expose.pod.status_page import Outcomes
+from meshkit.services.expose.pod.status_page import Outcomes, Series
 
 READ_ONLY = (Mapping, Sequence, tuple, frozenset, UnionType)
 VALUES = (str, int, float, bool, NoneType, ...)

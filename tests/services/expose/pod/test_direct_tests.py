@@ -12,7 +12,7 @@ import pytest
 from fakes.exposed_evidence import SERVER, WORKING
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.log import QueryError
-from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import exposed_tracer, namespace_proxies
 from meshkit.services.expose.pod import direct_tests
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.proxy_names import PROXY, SERVICE_LABEL
@@ -70,16 +70,16 @@ def cluster():
 
 def test_connections_need_no_exec(cluster):
     expected = {cluster.good: "connected", cluster.bad: "Connection refused"}
-    assert proxy_connections.connect_to_applications(cluster, cluster.side, [KEY, "other.80"]) == {KEY: expected}
-    assert proxy_connections.connect(cluster, cluster.side, [cluster.bad]) == {cluster.bad: "Connection refused"}
+    assert namespace_proxies.connect_to_applications(cluster, cluster.side, [KEY, "other.80"]) == {KEY: expected}
+    assert namespace_proxies.connect(cluster, cluster.side, [cluster.bad]) == {cluster.bad: "Connection refused"}
     with pytest.raises(MeshkitError, match="other addresses"):
-        proxy_connections.connect(cluster, cluster.side, ["unknown:80"])
+        namespace_proxies.connect(cluster, cluster.side, ["unknown:80"])
 
 
 def test_entrances_are_service_and_proxies(cluster):
     cluster.side.config["imports"][0]["hostname"] = "localhost"
     expected = {cluster.good: "connected", cluster.bad: "Connection refused"}
-    assert proxy_connections.connect(cluster, cluster.side, list(expected)) == expected
+    assert namespace_proxies.connect(cluster, cluster.side, list(expected)) == expected
 
 
 def test_agent_sends_same_request_as_exec_and_returns_no_body(cluster):
@@ -102,7 +102,7 @@ def test_headers_use_exec(cluster, monkeypatch):
 def test_proxy_without_page_is_error_with_hint(cluster):
     cluster.old_pods = ["one"]
     with pytest.raises(MeshkitError, match="pod one is too old") as raised:
-        proxy_connections.connect(cluster, cluster.side, [cluster.bad])
+        namespace_proxies.connect(cluster, cluster.side, [cluster.bad])
     assert "meshkit federate" in raised.value.hint
 
 

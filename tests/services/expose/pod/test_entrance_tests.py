@@ -8,8 +8,8 @@ import pytest
 from linux_only import needs_linux
 from meshkit.services.expose.pod import hop_tester
 from meshkit.services.expose.pod.agent_state import Applied, SharedState
-from meshkit.services.expose.pod.hop_series import DAMAGED, REFUSED
 from meshkit.services.expose.pod.proxy_names import PROXY, SERVICE_LABEL
+from meshkit.services.expose.pod.status_page import DAMAGED, REFUSED
 
 pytestmark = needs_linux("the kernel's data about sockets")
 COUNT = hop_tester.USUAL_COUNT

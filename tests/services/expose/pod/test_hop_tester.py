@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 from linux_only import needs_linux
 from meshkit.services.expose.pod import hop_tester
-from meshkit.services.expose.pod.hop_series import RESET
 from meshkit.services.expose.pod.hop_tester import PIECE_BYTES, Exchange, Target
+from meshkit.services.expose.pod.status_page import RESET
 
 pytestmark = needs_linux("TCP_INFO")
 

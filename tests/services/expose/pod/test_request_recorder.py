@@ -6,7 +6,7 @@ import tracemalloc
 
 import pytest
 
-from meshkit.services.expose.pod import envoy_logs
+from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.record_format import CALM_READINGS, SAMPLED_IDS, Entry, Sampler, Sampling, get_weight
 from meshkit.services.expose.pod.request_recorder import LEARNING_S, MAX_AGE_S, MAX_ENTRIES, Baselines, Store
 
@@ -36,7 +36,7 @@ def test_floods_stay_bounded_keep_their_totals_and_spare_a_quiet_port():
 
 @pytest.mark.parametrize("level", range(len(SAMPLED_IDS)))
 def test_envoy_logs_the_lowest_ranks_of_each_level(level):
-    for pattern, start in ((envoy_logs.USUAL_IDS, f"{level}0"), (envoy_logs.NOTABLE_IDS, f"6{level}")):
+    for pattern, start in ((envoy_telemetry.USUAL_IDS, f"{level}0"), (envoy_telemetry.NOTABLE_IDS, f"6{level}")):
         logged = [rank for rank in range(4096) if re.fullmatch(pattern, f"{start}{rank:03x}")]
         assert logged == list(range(4096 // get_weight(level)))
 

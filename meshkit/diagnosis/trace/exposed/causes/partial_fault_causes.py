@@ -29,7 +29,7 @@ from meshkit.diagnosis.trace.exposed.causes.symptom_causes import (
 )
 from meshkit.diagnosis.trace.exposed.connection_legs import Entry, Fault
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence
-from meshkit.services.expose.pod.hop_series import REFUSED, RESENT, RESET
+from meshkit.services.expose.pod.status_page import REFUSED, RESENT, RESET
 from meshkit.services.expose.requests import recorded_requests, shared_traits
 from meshkit.services.expose.requests.recorded_requests import RecordedRequest, Stage
 from meshkit.services.expose.requests.shared_traits import add_weights

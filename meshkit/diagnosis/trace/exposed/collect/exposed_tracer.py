@@ -5,19 +5,20 @@ sends it directly to each pod of the application. The proxies then test each rep
 gateways and the network in doubt, a trace between the mesh probes examines them.
 
 The proxies' agents send the requests, which needs few permissions. Headers can be secrets, so a request with
-headers goes through the stdin of a program in the proxy's pod.
+headers goes through the stdin of a program in the proxy's pod. No request starts in the calling workload, so the
+tracer reads whether NetworkPolicies keep that workload from reaching the proxies.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from time import monotonic
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.kubernetes import is_ready
+from meshkit.base.kubernetes import Manifest, get_name, is_ready, is_selected
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.concurrent_calls import call_all
@@ -26,10 +27,10 @@ from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.common.user_headers import Headers
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
-from meshkit.diagnosis.trace.exposed import connection_legs, proxy_egress
+from meshkit.diagnosis.trace.exposed import connection_legs
 from meshkit.diagnosis.trace.exposed.causes.import_causes import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptom_causes import NO_RESPONSE, list_probed
-from meshkit.diagnosis.trace.exposed.collect import exposure_survey, namespace_proxies, proxy_connections, replica_tests
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey, namespace_proxies, replica_tests
 from meshkit.diagnosis.trace.exposed.collect.exposure_survey import (
     STEP_S,
     Paths,
@@ -60,7 +61,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import direct_tests
 from meshkit.services.expose.pod.direct_tests import LISTEN_S, format_request
-from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, GREETING_FILES, READY, UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, GREETING_FILES, POD_LABELS, READY, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
@@ -102,7 +103,7 @@ def _check_workload(context: Context, found: Paths) -> Paths:
         raise
     except MeshkitError as error:
         return [add_error(each, f"NetworkPolicies of {workload or origin}", error) for each in found]
-    find = partial(proxy_egress.find_blocking, policies, labels, is_local=origin == found[0].path.caller)
+    find = partial(find_blocking_policies, policies, labels, is_local=origin == found[0].path.caller)
     return [replace(each, blocking=find(each.path.port.proxy_port)) for each in found]
 
 
@@ -194,7 +195,7 @@ def _needs_direct_calls(evidence: ExposedEvidence) -> bool:
 
 def _connect_to_imports(context: Context, found: Paths) -> Paths:
     calls = {
-        each.path.key: partial(proxy_connections.connect, context, each.source, [each.path.address])
+        each.path.key: partial(namespace_proxies.connect, context, each.source, [each.path.address])
         for each in found
         if each.error.startswith("client") and each.source.ready
     }
@@ -384,7 +385,39 @@ def _ask_agent(
     """Return the answers of these addresses. A pod that has just ended has none."""
     to = direct_tests.IMPORT if path.address in addresses and side.place == path.caller else direct_tests.PODS
     query = {"to": to, "test": direct_tests.CALL, "path": encode_path(request.path)}
-    found = proxy_connections.read_tests(context, side, side.ready[0], path.key, **query)
+    found = namespace_proxies.read_tests(context, side, side.ready[0], path.key, **query)
     if found.keys().isdisjoint(addresses):
-        raise proxy_connections.create_untested_error(side, addresses)
+        raise namespace_proxies.create_untested_error(side, addresses)
     return {address: found[address] for address in addresses if address in found}
+
+
+def find_blocking_policies(
+    policies: Sequence[Manifest], labels: Mapping[str, str] | None, port: int, *, is_local: bool = True
+) -> list[str]:
+    """Return the egress policies of pods with these labels, unless a rule may allow the proxies' port.
+
+    Assume that address blocks and namespace selectors match. ``is_local`` proxies are in the pods' own namespace.
+    Without labels, return policies only if no pod of the namespace can pass.
+    """
+    specs = {get_name(each): each["spec"] for each in policies if "Egress" in each["spec"].get("policyTypes", ())}
+    if labels is not None:
+        specs = {name: spec for name, spec in specs.items() if is_selected(spec.get("podSelector"), labels)}
+    elif all(spec.get("podSelector") for spec in specs.values()):
+        return []
+    rules = (rule for spec in specs.values() for rule in spec.get("egress") or ())
+    return [] if any(_can_allow(rule, port, is_local=is_local) for rule in rules) else sorted(specs)
+
+
+def _can_allow(rule: Manifest, port: int, *, is_local: bool) -> bool:
+    peers = (peer for peer in rule.get("to") or [{}] if is_local or peer.keys() != {"podSelector"})
+    has_peer = any(is_selected(peer.get("podSelector"), POD_LABELS) for peer in peers)
+    return has_peer and any(_has_port(each, port) for each in rule.get("ports") or [{}])
+
+
+def _has_port(entry: Manifest, port: int) -> bool:
+    """Return whether an entry of a rule's ports contains a TCP port. An entry without a port contains all."""
+    first = entry.get("port", port)
+    if entry.get("protocol", "TCP") != "TCP" or not isinstance(first, int):
+        return False
+    last: int = entry.get("endPort", first)
+    return first <= port <= last

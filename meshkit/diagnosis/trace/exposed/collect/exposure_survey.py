@@ -21,7 +21,7 @@ from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource, list_pods
 from meshkit.diagnosis.trace.exposed import exposed_findings
-from meshkit.diagnosis.trace.exposed.collect import namespace_proxies, proxy_connections
+from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
 from meshkit.diagnosis.trace.exposed.connection_legs import Entry, Leg
 from meshkit.diagnosis.trace.exposed.exposed_evidence import RECORD, Application, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
@@ -139,7 +139,7 @@ def add_connections(context: Context, found: Paths) -> Paths:
     untested = [each for each in found if each.path.is_exposed and not _has_application_answered(each)]
     keys = {each.path.key for each in untested}
     calls = {
-        each.path.server: partial(proxy_connections.connect_to_applications, context, each.destination, keys)
+        each.path.server: partial(namespace_proxies.connect_to_applications, context, each.destination, keys)
         for each in untested
         if each.destination.ready
     }
@@ -254,7 +254,7 @@ def read_application(context: Context, evidence: ExposedEvidence) -> Application
     pods = list_pods(context.kube[path.server.datacenter], path.home.namespace, selector) if selector else []
     return Application(
         pods=[pod for pod in pods if not member or member in _list_names(pod)],
-        addresses=proxy_connections.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
+        addresses=namespace_proxies.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
     )
 
 

@@ -26,9 +26,9 @@ from meshkit.diagnosis.trace.exposed.exposed_evidence import HOP_TESTS, ExposedE
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod import hop_series
-from meshkit.services.expose.pod.hop_series import CALLING, SERVING, Series
+from meshkit.services.expose.pod import status_page
 from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import CALLING, SERVING, Series
 
 ENTRIES = {
     CALLING: {
@@ -174,7 +174,7 @@ class _Tests:
             query["back"] = self.public.get(path.caller.datacenter, "")
             query["across"] = str(_share(crossing.back, len(origins), position))
         given = {name: value for name, value in query.items() if value}
-        return proxy_status.read_page(self.context, place, pod, f"{hop_series.PAGE}?{urlencode(given)}")
+        return proxy_status.read_page(self.context, place, pod, f"{status_page.HOPS_PAGE}?{urlencode(given)}")
 
     def _parse(self, role: str, origin: str, page: Json) -> Iterator[tuple[Leg, Series]]:
         side = self._get_side(role)

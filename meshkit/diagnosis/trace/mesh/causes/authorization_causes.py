@@ -12,7 +12,7 @@ from __future__ import annotations
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.diagnosis.trace.common.consul_catalog import PERMISSIONS, Rule
 from meshkit.diagnosis.trace.engine.cause import Causes
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, path_settings, request_progress
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import DNS, REPLICATION, Evidence, Need, TokenCheck
 from meshkit.mesh.consul.envoy_admin import Proxy
 
@@ -42,7 +42,9 @@ def is_dns_denied(evidence: Evidence) -> bool:
     fix="give the token the missing right in the datacenter that the evidence names, then restart the proxy's pod",
 )
 def _detect_missing_right(evidence: Evidence) -> Problems:
-    proxies: dict[str, tuple[Proxy, Hop]] = {hop: (proxy, hop) for proxy, _, hop in path_components.envoys(evidence)}
+    proxies: dict[str, tuple[Proxy, Hop]] = {
+        hop: (proxy, hop) for proxy, _, hop in sidecar_evidence.list_path_envoys(evidence)
+    }
     for check in evidence.tokens:
         if not (check.unmet or check.partly_met):
             continue
@@ -111,7 +113,7 @@ def _create_fix(check: TokenCheck) -> str:
 def _detect_unknown(evidence: Evidence) -> Problems:
     """Report disconnected Envoys whose token is gone. ``token_lost`` reports the tokens in meshkit's Secrets."""
     unknown = {check.holder for check in evidence.tokens if not check.accessor}
-    for proxy, side, hop in path_components.envoys(evidence):
+    for proxy, side, hop in sidecar_evidence.list_path_envoys(evidence):
         if hop in unknown and proxy.connected is False and not side.unknown_tokens:
             text = f"the Consul servers in {side.datacenter} don't have the token of {proxy.id} in pod {proxy.pod}"
             yield Problem(text, side.datacenter, hop, severity="warning" if proxy.configured else None)

@@ -12,9 +12,16 @@ from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.diagnosis.trace.engine.cause import Causes
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, request_progress
-from meshkit.diagnosis.trace.mesh.path_components import envoys, find_failed, list_sidecars
-from meshkit.diagnosis.trace.mesh.sidecar_evidence import DESTINATION_POD, SOURCE_POD, ConsulView, Evidence
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, sidecar_evidence
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import (
+    DESTINATION_POD,
+    SOURCE_POD,
+    ConsulView,
+    Evidence,
+    find_failed,
+    list_path_envoys,
+    list_sidecars,
+)
 from meshkit.mesh.consul.consul_names import service_sni
 from meshkit.mesh.consul.envoy_admin import CONTAINERS, OUT_OF_MEMORY, Proxy
 
@@ -62,7 +69,7 @@ def _detect_missing(evidence: Evidence) -> Problems:
 )
 def _detect_stale_address(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
-        entry = path_components.find_sidecar(side)
+        entry = sidecar_evidence.find_sidecar(side)
         pod_source = SOURCE_POD if hop == "source sidecar" else DESTINATION_POD
         found = evidence.measurements.get(measurement_keys.SIDECAR) if side is evidence.destination else None
         if (found and found.ok) or (entry and _has_live_agent(entry)):
@@ -86,7 +93,7 @@ def _has_live_agent(entry: Instance) -> bool:
 def _detect_down(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
         pod = side.pod
-        entry = path_components.find_sidecar(side)
+        entry = sidecar_evidence.find_sidecar(side)
         if pod is None or entry is None or side.sidecar is not None:
             continue
         is_closed = pod.listening is not None and not any(port == entry.port for _, port in pod.listening)
@@ -108,7 +115,7 @@ def _detect_hanging(evidence: Evidence) -> Problems:
     source = evidence.source
     destination = evidence.destination
     found = evidence.measurements
-    readable = {hop for _, _, hop in envoys(evidence)}
+    readable = {hop for _, _, hop in list_path_envoys(evidence)}
     for hop, (connection, handshake) in PROBES.items():
         error = evidence.find_error(hop)
         connected = found.get(connection)
@@ -139,7 +146,7 @@ def _detect_hanging(evidence: Evidence) -> Problems:
 )
 def _detect_wrong_port(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
-        entry = path_components.find_sidecar(side)
+        entry = sidecar_evidence.find_sidecar(side)
         proxy = side.sidecar
         public = [at for name, at in proxy.listeners.items() if name.startswith("public_listener")] if proxy else []
         if entry and public and all(port != entry.port for _, port in public):
@@ -156,7 +163,7 @@ def _detect_wrong_port(evidence: Evidence) -> Problems:
     fix="raise Limits.MaxConnections of the upstream in service-defaults of {source} or in the upstream's registration",
 )
 def _detect_overflow(evidence: Evidence) -> Problems:
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         increased = sorted(name for name in proxy.counters if any(overflow in name for overflow in OVERFLOWS))
         relevant = [name for name in increased if _is_counter_on_path(name, proxy, evidence)]
         if relevant:
@@ -200,11 +207,11 @@ def _is_counter_on_path(name: str, proxy: Proxy, evidence: Evidence) -> bool:
     fix="set the mesh gateway mode in proxy-defaults to local: meshkit federate",
 )
 def _detect_no_gateway_mode(evidence: Evidence) -> Problems:
-    upstream = path_components.find_upstream(evidence.source, evidence.route)
+    upstream = sidecar_evidence.find_upstream(evidence.source, evidence.route)
     view = evidence.source.consul
     if upstream is None or view is None or not evidence.route.crosses:
         return
-    mode = path_components.find_gateway_mode(evidence)
+    mode = sidecar_evidence.find_gateway_mode(evidence)
     if mode in ("local", "remote") or _connects_to_gateway(evidence, view):
         return
     if upstream.mode:
@@ -245,7 +252,7 @@ def _detect_ejected(evidence: Evidence) -> Problems:
     """Report ejected endpoints only if the cluster has no other healthy endpoint and no failover target answered."""
     if request_progress.has_failed_over(evidence):
         return
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         for cluster in request_progress.find_clusters_on_path(proxy, evidence):
             if cluster.healthy:
                 continue
@@ -325,7 +332,7 @@ XDS = Causes[Evidence]("source sidecar")
     fix="check in the Envoy's log whether Consul rejects the token or has no registration of the proxy: {pod_logs}",
 )
 def _detect_no_configuration(evidence: Evidence) -> Problems:
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         if not proxy.configured and not proxy.rejected:
             stream = "not connected" if proxy.connected is False else "connected"
             text = f"{proxy.id} in pod {proxy.pod} has no listeners, is {stream} to Consul and has state {proxy.state}"
@@ -345,7 +352,7 @@ def _detect_rejected(evidence: Evidence) -> Problems:
 
     Errors about other paths are notes, because Envoy keeps reporting an error after its cause is fixed.
     """
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         if proxy.rejected:
             error = next((each for each in proxy.rejected if _is_on_path(evidence, hop, each)), proxy.rejected[0])
             text = f"{proxy.id} in pod {proxy.pod} rejects {shorten(error, MAX_ERROR_LENGTH)}"
@@ -374,7 +381,7 @@ def _is_on_path(evidence: Evidence, hop: Hop, error: str) -> bool:
     severity="warning",
 )
 def _detect_disconnected(evidence: Evidence) -> Problems:
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         if proxy.connected is False and proxy.configured and not side.unknown_tokens and side.consul:
             text = f"{proxy.id} in pod {proxy.pod} is not connected to Consul and uses its last configuration"
             yield Problem(text, side.datacenter, hop)
@@ -389,7 +396,7 @@ def _detect_disconnected(evidence: Evidence) -> Problems:
     severity="warning",
 )
 def _detect_warming(evidence: Evidence) -> Problems:
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         if proxy.warming:
             text = f"{proxy.id} in pod {proxy.pod} is still initializing {', '.join(proxy.warming[:3])}"
             yield Problem(text, side.datacenter, hop)

@@ -15,9 +15,15 @@ from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.common.shared_causes import NODE_LOST
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, request_progress
-from meshkit.diagnosis.trace.mesh.path_components import envoys
-from meshkit.diagnosis.trace.mesh.sidecar_evidence import FEDERATION_STATES, GATEWAYS, Evidence, Measurement, PathEnd
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, sidecar_evidence
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import (
+    FEDERATION_STATES,
+    GATEWAYS,
+    Evidence,
+    Measurement,
+    PathEnd,
+    list_path_envoys,
+)
 
 
 def _has_lost_gateway(evidence: Evidence, finding: Finding, other: Finding) -> bool:
@@ -45,7 +51,7 @@ def list_gateways(evidence: Evidence) -> Iterator[tuple[PathEnd, Hop]]:
     In mesh gateway mode remote, sidecars connect to the other datacenter's gateway directly.
     """
     if evidence.route.crosses:
-        if path_components.find_gateway_mode(evidence) != "remote":
+        if sidecar_evidence.find_gateway_mode(evidence) != "remote":
             yield evidence.source, "source gateway"
         yield evidence.destination, "destination gateway"
 
@@ -109,7 +115,7 @@ def _detect_unknown(evidence: Evidence) -> Problems:
         text = f"Consul in {here} has no address for the mesh gateway of {there}"
         names = {"kubectl": kubectl(evidence.destination.context, evidence.destination.namespace)}
         yield Problem(text, here, "source gateway", names)
-    uses_own = path_components.find_gateway_mode(evidence) != "remote"
+    uses_own = sidecar_evidence.find_gateway_mode(evidence) != "remote"
     if uses_own and not evidence.find_error(GATEWAYS, here) and not view.lan_gateways:
         yield Problem(f"the Consul catalog in {here} contains no mesh gateway", here, "source gateway")
 
@@ -300,7 +306,7 @@ def _detect_unknown_service(evidence: Evidence) -> Problems:
     severity="suspected",
 )
 def _detect_unknown_sni(evidence: Evidence) -> Problems:
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         if "gateway" in hop and any("no_filter_chain_match" in name for name in proxy.counters):
             text = f"{proxy.id} in {side.datacenter} dropped a connection because no filter chain matches its SNI"
             yield Problem(text, side.datacenter, hop)
@@ -319,7 +325,7 @@ def _detect_unknown_sni(evidence: Evidence) -> Problems:
 def _detect_unresponsive_pod(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         prefix = measurement_keys.SOURCE_POD if side is evidence.source else measurement_keys.DESTINATION_POD
-        for address, found in path_components.find_unresponsive_pods(evidence, prefix).items():
+        for address, found in sidecar_evidence.find_unresponsive_pods(evidence, prefix).items():
             text = f"TLS handshakes with the gateway pod at {address} fail: {found.reason}"
             severity: Severity | None = "warning" if evidence.succeeded else None
             yield Problem(text, side.datacenter, hop, names={"address": address}, severity=severity)

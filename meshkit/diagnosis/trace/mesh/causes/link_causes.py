@@ -19,7 +19,7 @@ from meshkit.base.platforms import nat_ports
 from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.shared_causes import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, request_progress
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes import gateway_causes
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import is_sent_to_lost_node
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, Measurement, PathEnd
@@ -185,15 +185,15 @@ def _has_only(cluster: EnvoyCluster, known: tuple[tuple[str, int], ...]) -> bool
 
 def _uses_one_gateway(evidence: Evidence) -> bool:
     """Return whether the path uses the source's gateway, and no other replica can explain different results."""
-    is_known = not evidence.find_error("source gateway") and not path_components.has_unresponsive_replica(evidence)
-    return evidence.route.crosses and path_components.find_gateway_mode(evidence) != "remote" and is_known
+    is_known = not evidence.find_error("source gateway") and not sidecar_evidence.has_unresponsive_replica(evidence)
+    return evidence.route.crosses and sidecar_evidence.find_gateway_mode(evidence) != "remote" and is_known
 
 
 def _is_listening(evidence: Evidence) -> bool:
     """Return whether the destination's sidecar listens on its registered address and port."""
     pod = evidence.destination.pod
     proxy = evidence.destination.sidecar
-    entry = path_components.find_sidecar(evidence.destination)
+    entry = sidecar_evidence.find_sidecar(evidence.destination)
     if pod is None or entry is None or entry.address != pod.address:
         return False
     places = {*(pod.listening or ()), *(proxy.listeners.values() if proxy else ())}
@@ -210,7 +210,7 @@ def _is_dropped_before_sidecar(evidence: Evidence) -> bool:
     cluster = request_progress.find_service_cluster(evidence.destination.gateway, evidence.route.destination)
     is_sent = request_progress.has_opened_connection(evidence.destination.gateway, cluster)
     has_arrived = evidence.destination.sidecar is None or request_progress.has_accepted(evidence.destination.sidecar)
-    is_only = not evidence.find_error("destination gateway") and not path_components.has_unresponsive_replica(evidence)
+    is_only = not evidence.find_error("destination gateway") and not sidecar_evidence.has_unresponsive_replica(evidence)
     fails_at_gateway = by_gateway and not by_gateway.ok and direct and direct.ok
     return bool(is_only and fails_at_gateway and is_sent and not has_arrived)
 
@@ -302,7 +302,9 @@ def _is_handshake_blocked(evidence: Evidence) -> bool:
     sidecar = evidence.destination.sidecar
     if remote.reason != "timeout_tls" and sidecar and sidecar.growth("cluster.local_app.", "upstream_cx_connect_fail"):
         return False  # the sidecar closes connections that it can't forward, before a distant handshake ends
-    is_known = not evidence.find_error("destination gateway") and not path_components.has_unresponsive_replica(evidence)
+    is_known = not evidence.find_error("destination gateway") and not sidecar_evidence.has_unresponsive_replica(
+        evidence
+    )
     return remote.reason in HANDSHAKE_BLOCKED and is_known
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.trace.common.consul_catalog import Chain, ChainTarget
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, path_settings, request_progress
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes import authorization_causes
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
 from meshkit.mesh.consul.config_entries import INTENTIONS
@@ -123,8 +123,8 @@ def _detect_destination_not_registered(evidence: Evidence) -> Problems:
     "'{destination}:9000:{destination_dc}'",
 )
 def _detect_missing_upstream(evidence: Evidence) -> Problems:
-    entry = path_components.find_sidecar(evidence.source)
-    if entry is None or path_components.find_upstream(evidence.source, evidence.route):
+    entry = sidecar_evidence.find_sidecar(evidence.source)
+    if entry is None or sidecar_evidence.find_upstream(evidence.source, evidence.route):
         return
     if entry.transparent and not evidence.route.crosses:
         return  # transparent proxies need upstreams only for other datacenters

@@ -14,13 +14,7 @@ from dataclasses import dataclass
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction import shorten
 from meshkit.diagnosis.trace.engine.cause import Causes, Rank
-from meshkit.diagnosis.trace.mesh import (
-    measurement_keys,
-    path_components,
-    path_settings,
-    request_progress,
-    sidecar_evidence,
-)
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes import sidecar_service_causes
 from meshkit.diagnosis.trace.mesh.path_settings import CONNECT_TIMEOUT, Timeout, format_seconds
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, Measurement
@@ -117,7 +111,7 @@ def _find_replies(evidence: Evidence, code: str) -> Problems:
     answering = sidecar_evidence.find_responder(evidence)
     if request is None:
         return
-    for proxy, side, hop in path_components.envoys(evidence):
+    for proxy, side, hop in sidecar_evidence.list_path_envoys(evidence):
         if hop == answering:
             reason = _find_reason(evidence, proxy, hop)
             body = f" ({shorten(request.body, MAX_BODY_LENGTH)})" if request.body else ""

@@ -19,17 +19,10 @@ from meshkit.diagnosis.trace.common.application_hop import Destination
 from meshkit.diagnosis.trace.common.pod_history import MEMORY_KILL, PathRestart, list_restarts
 from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, list_manifests
 from meshkit.diagnosis.trace.engine.cause import Causes, Rank
-from meshkit.diagnosis.trace.mesh import (
-    measurement_keys,
-    path_components,
-    path_settings,
-    request_progress,
-    sidecar_evidence,
-)
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import list_gateways
-from meshkit.diagnosis.trace.mesh.path_components import list_sidecars
 from meshkit.diagnosis.trace.mesh.path_settings import format_seconds
-from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, list_sidecars
 from meshkit.mesh.consul.envoy_admin import ADMIN_PORT, CONTAINERS
 
 READY_PORT = 20200
@@ -51,7 +44,7 @@ SERVICE = Causes[Evidence]("service")
 def _find_target(evidence: Evidence) -> tuple[str, int] | None:
     """Return the address to which the sidecar forwards requests. Read it from Envoy or else from the catalog."""
     proxy = evidence.destination.sidecar
-    entry = path_components.find_sidecar(evidence.destination)
+    entry = sidecar_evidence.find_sidecar(evidence.destination)
     cluster = proxy.clusters.get(request_progress.LOCAL_APP) if proxy else None
     if cluster and cluster.endpoints:
         return cluster.endpoints[0][:2] if cluster.endpoints[0][1] else None  # Unix sockets have no port
@@ -62,7 +55,7 @@ def _get_destination(evidence: Evidence) -> Destination:
     """Return the sidecar's target, with the sockets on which the pod's programs other than Envoy listen."""
     pod = evidence.destination.pod
     proxy = evidence.destination.sidecar
-    entry = path_components.find_sidecar(evidence.destination)
+    entry = sidecar_evidence.find_sidecar(evidence.destination)
     target = _find_target(evidence)
     if target is None or pod is None or pod.listening is None:
         return Destination()

@@ -15,8 +15,7 @@ from meshkit.base.model.federation_state import is_skewed
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress
-from meshkit.diagnosis.trace.mesh.path_components import envoys, list_sidecars
-from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, PathEnd
+from meshkit.diagnosis.trace.mesh.sidecar_evidence import Evidence, PathEnd, list_path_envoys, list_sidecars
 from meshkit.mesh.consul.envoy_admin import ProxyCertificate
 
 MIN_LIFE_LEFT = 0.1
@@ -232,7 +231,7 @@ CLOCKS = Causes[Evidence]("control plane")
 def get_skews(evidence: Evidence) -> Iterator[float]:
     """Yield the seconds by which each known clock is ahead of this machine's clock."""
     yield from (side.skew_s for side in evidence.sides if side.skew_s is not None)
-    yield from (proxy.skew_s for proxy, _, _ in envoys(evidence) if proxy.skew_s is not None)
+    yield from (proxy.skew_s for proxy, _, _ in list_path_envoys(evidence) if proxy.skew_s is not None)
 
 
 def get_local_delay(evidence: Evidence) -> float:
@@ -271,7 +270,7 @@ def _detect_skew(evidence: Evidence) -> Problems:
             wrong.add(side.datacenter)
             text = f"the clock of {side.datacenter} is {_format_skew(side.skew_s, 'this machine')}"
             yield Problem(text, side.datacenter)
-    for proxy, side, hop in envoys(evidence):
+    for proxy, side, hop in list_path_envoys(evidence):
         skew = proxy.skew_s
         if skew is not None and is_skewed(skew) and side.datacenter not in wrong:
             text = f"the clock of {proxy.id} in pod {proxy.pod} is {_format_skew(skew, 'this machine')}"

@@ -9,7 +9,7 @@ from functools import partial
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource
 from meshkit.diagnosis.trace.engine.hops import ServicePath
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components
+from meshkit.diagnosis.trace.mesh import measurement_keys, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.collect.consul_view_reader import Unavailable
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import Measurement, PathEnd
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT, service_sni
@@ -193,7 +193,7 @@ def get_local_address(side: PathEnd) -> Address | None:
 
 def get_sidecar_address(side: PathEnd) -> Address | None:
     """Return the registered address of the service's sidecar."""
-    entry = path_components.find_sidecar(side)
+    entry = sidecar_evidence.find_sidecar(side)
     return (entry.address, entry.port) if entry else None
 
 

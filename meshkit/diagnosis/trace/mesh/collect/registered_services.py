@@ -12,7 +12,7 @@ from meshkit.diagnosis.trace.common import consul_catalog
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.diagnosis.trace.mesh import path_components
+from meshkit.diagnosis.trace.mesh import sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect import path_end_reader
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import MESH_PATH
@@ -55,7 +55,7 @@ def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Examined
 def _read_evidence(context: Context, dc: Datacenter, view: ConsulView, name: str) -> Evidence:
     source = PathEnd(dc.name, dc.context, dc.namespace, dc.primary)
     side = replace(source, consul=view)
-    entry = path_components.find_sidecar(side)
+    entry = sidecar_evidence.find_sidecar(side)
     side = replace(side, pod=path_end_reader.find_pod(context.kube[dc.name], entry.address) if entry else None)
     service = ServiceRef(dc.name, name)
     return Evidence(ServicePath(service, service), context.clock.now(), source, side)

@@ -19,7 +19,7 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource, Pod
 from meshkit.diagnosis.trace.common.user_headers import Headers
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, request_progress
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.collect import (
     consul_view_reader,
     path_end_reader,
@@ -220,7 +220,7 @@ class Trace:
         """Return the pods of the source and of the destination's instances, or None where no pod has the address."""
         calls: dict[str, Callable[[], Any]] = {}
         for name, side in ((SOURCE, source), (DESTINATION, destination)):
-            if (entry := path_components.find_sidecar(side)) and side.reachable:
+            if (entry := sidecar_evidence.find_sidecar(side)) and side.reachable:
                 calls[name] = partial(path_end_reader.find_pod, self.context.kube[side.datacenter], entry.address)
         if destination.reachable:
             for address, _ in path_probes.get_other_instances(destination):
@@ -261,9 +261,9 @@ class Trace:
         return found
 
     def _send_request(self, source: PathEnd, protocol: str) -> TaggedRequest | None:
-        upstream = path_components.find_upstream(source, self.route)
+        upstream = sidecar_evidence.find_upstream(source, self.route)
         if source.pod is None or upstream is None:
-            entry = path_components.find_sidecar(source)
+            entry = sidecar_evidence.find_sidecar(source)
             if upstream is None and entry and entry.transparent:
                 error = MeshkitError(f"{entry.id} is a transparent proxy and has no port for the destination")
                 self.sent.unavailable[DataSource(TAGGED_REQUEST)] = error
@@ -355,4 +355,4 @@ class Trace:
         gateways = [proxy for key, proxy in sorted(sent.proxies.items()) if key.startswith(f"{name} gateway")]
         gateways.sort(key=lambda proxy: not request_progress.has_forwarded(proxy, self.route.destination))
         sidecar = sent.proxies.get(f"{name} sidecar")
-        return replace(side, consul=view, pod=pod, sidecar=sidecar, gateway=path_components.merge_gateways(gateways))
+        return replace(side, consul=view, pod=pod, sidecar=sidecar, gateway=sidecar_evidence.merge_gateways(gateways))

@@ -20,7 +20,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource, Pod
-from meshkit.diagnosis.trace.mesh import measurement_keys, path_components, path_settings
+from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.collect.consul_view_reader import Unavailable
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import DNS, REPLICATION, Evidence, Need, PathEnd, Right, TokenCheck
 from meshkit.mesh.consul import acl, consul_names, envoy_admin
@@ -70,7 +70,7 @@ def _list_for_source_sidecar(evidence: Evidence) -> Iterator[Need]:
             yield from _list_for_sidecars(evidence)
         elif datacenter in (source.datacenter, destination.datacenter):
             yield (Right(datacenter=datacenter, resource="service", name=service, access="read"),)
-    mode = path_components.find_gateway_mode(evidence)
+    mode = sidecar_evidence.find_gateway_mode(evidence)
     if evidence.route.crosses and mode in ("local", "remote"):
         side = source if mode == "local" else destination
         yield from _list_for_instances(side, GATEWAY, side.consul.gateway_instances if side.consul else ())
@@ -144,7 +144,7 @@ def check_tokens(context: Context, evidence: Evidence) -> tuple[tuple[TokenCheck
 
 def _list_checks(context: Context, evidence: Evidence) -> Iterator[tuple[DataSource, Callable[[], TokenCheck]]]:
     """Yield the checks for all Envoys, and for DNS and replication if they fail."""
-    for proxy, side, hop in path_components.envoys(evidence):
+    for proxy, side, hop in sidecar_evidence.list_path_envoys(evidence):
         pod = next((pod for pod in (side.pod, *side.gateway_pods) if pod and pod.name == proxy.pod), None)
         if pod and side.consul:
             find = partial(_find_proxy_secret, context, side, pod, is_connected=proxy.connected is not False)

@@ -2,17 +2,19 @@
 
 A query can pass a cache on the node, the DNS Service, one of its pods, and a server to which that pod forwards the
 name. Retries and caches can hide for a while that one of them fails or disagrees. So the trace asks each of the pod's
-servers, each pod behind the Service and each upstream server directly.
+servers, each pod behind the Service and each upstream server directly. CoreDNS's Corefile names the upstream servers
+(https://coredns.io/plugins/forward/).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from meshkit.base.kubernetes import Manifest, get_value, is_ready
-from meshkit.diagnosis.trace.plain import corefile
+from meshkit.base.model.federation import is_address
 from meshkit.diagnosis.trace.plain.collect import policy_readings, service_backends
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects, read_log
 from meshkit.diagnosis.trace.plain.collect.source_access import Agent
@@ -118,7 +120,7 @@ def compare_forwarders(evidence: PlainEvidence, home: Objects, agent: Agent) -> 
     """Add the servers' answers, if lookups are impaired or if there are several servers."""
     if not evidence.uses_cluster_dns or not (name := _choose_name(evidence, home)):
         return
-    if not (forward := corefile.find_forward(_read_files(home), name)):
+    if not (forward := find_forward(_read_files(home), name)):
         return
     if not evidence.has_impaired_lookups and len(forward.servers) <= 1:
         return
@@ -161,7 +163,7 @@ def _read_logged_servers(home: Objects) -> list[Server]:
     """Return the servers in the errors of CoreDNS. No object shows the servers in a node's resolv.conf."""
     logs = [read_log(home.kube, pod, get_application(pod)["name"], LOG_S) for pod in list_dns_pods(home)[:2]]
     named = {each for log in logs for line in log for each in LOGGED_SERVER.findall(line)}
-    return [server for each in sorted(named) if (server := corefile.parse_server(each))]
+    return [server for each in sorted(named) if (server := _parse_server(each))]
 
 
 def _check_egress(home: Objects, pod: Manifest, server: Server) -> PolicyCheck:
@@ -169,3 +171,63 @@ def _check_egress(home: Objects, pod: Manifest, server: Server) -> PolicyCheck:
     if backend := service_backends.find_by_address([home], address, Target(address, port, "dns"), lambda _: False):
         return policy_readings.read_local(home, pod, backend, "UDP").egress
     return policy_readings.read_egress(home, pod, [Party(address)], port, "UDP")
+
+
+FORWARD = re.compile(r"(?m)^[ \t]*forward[ \t]+(\S+)[ \t]+([^{\n]+)(?:\{([^}]*)\})?")
+SERVER = re.compile(r"(?:dns://)?\[?(.+?)\]?(?::(\d{1,5}))?")
+
+
+class Forward(NamedTuple):
+    """A forward directive. ``servers`` has only those that take plain DNS, and none from a file."""
+
+    config_map: str
+    servers: list[tuple[str, int]]
+    is_sequential: bool
+
+
+def find_forward(files: Mapping[str, str], name: str) -> Forward | None:
+    """Return the directive for a name, or None if CoreDNS may answer itself. ``files`` has each ConfigMap's text."""
+    blocks = [
+        (len(zone), config_map, body)
+        for config_map, text in files.items()
+        for zone, body in _split_blocks(text)
+        if _is_in_zone(name, zone)
+    ]
+    _, config_map, body = max(blocks, default=(0, "", ""))
+    own_zones = " ".join(re.findall(r"(?m)^[ \t]*(?:kubernetes|except)[ \t]+([^{\n]+)", body)).split()
+    has_record = name in FORWARD.sub("", body).split()  # as with the plugins hosts and rewrite
+    if has_record or any(_is_in_zone(name, each) for each in own_zones):
+        return None
+    for zone, targets, options in FORWARD.findall(body):
+        if _is_in_zone(name, zone):
+            servers = [server for each in targets.split() if (server := _parse_server(each))]
+            return Forward(config_map, [] if "force_tcp" in options else servers, "sequential" in options)
+    return None
+
+
+def _parse_server(text: str) -> tuple[str, int] | None:
+    """Return the address and the port of a server, or None for a file or another transport."""
+    if is_address(text):
+        return text, DNS_PORT
+    found = SERVER.fullmatch(text)
+    return (found[1], int(found[2] or DNS_PORT)) if found and is_address(found[1]) else None
+
+
+def _split_blocks(text: str) -> Iterator[tuple[str, str]]:
+    """Yield each zone with the body of its server block."""
+    text = re.sub(r"#.*|\{\$\w+\}", "", text)
+    depth = 0
+    start = 0
+    zones: list[str] = []
+    for brace in re.finditer(r"[{}]", text):
+        depth += 1 if brace[0] == "{" else -1
+        if (brace[0], depth) == ("{", 1):
+            zones = text[start : brace.start()].rpartition("\n")[2].replace(",", " ").split()
+            start = brace.end()
+        elif depth == 0:
+            yield from ((each.removeprefix("dns://").partition(":")[0], text[start : brace.start()]) for each in zones)
+            start = brace.end()
+
+
+def _is_in_zone(name: str, zone: str) -> bool:
+    return zone == "." or f".{name}".endswith(f".{zone.lower().rstrip('.')}")

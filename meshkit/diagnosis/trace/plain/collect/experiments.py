@@ -23,7 +23,7 @@ from meshkit.base.model.thresholds import is_lossy
 from meshkit.base.protocols.header_fields import override
 from meshkit.base.protocols.urls import OVER_HTTP, OVER_HTTP2
 from meshkit.diagnosis.trace.plain.causes.endpoint_comparison import find_failing
-from meshkit.diagnosis.trace.plain.collect import first_request, source_pod
+from meshkit.diagnosis.trace.plain.collect import first_request, source_access
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects
 from meshkit.diagnosis.trace.plain.collect.first_request import TWINS
 from meshkit.diagnosis.trace.plain.collect.path_survey import Survey
@@ -31,9 +31,8 @@ from meshkit.diagnosis.trace.plain.collect.pod_inspection import Inspector
 from meshkit.diagnosis.trace.plain.collect.source_access import Agent
 from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Variation
 from meshkit.diagnosis.trace.plain.plain_arguments import Target
-from meshkit.diagnosis.trace.plain.plain_diagnosis import CERTIFICATE_CODES
+from meshkit.diagnosis.trace.plain.plain_diagnosis import CERTIFICATE_CODES, find_causes
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.plain_findings import find_causes
 from meshkit.diagnosis.trace.plain.pod.trace_messages import (
     CLOSED,
     RESET,
@@ -358,9 +357,9 @@ def try_proxy(evidence: PlainEvidence, home: Objects, agent: Agent) -> bool:
     evidence.scheme = first_request.choose_scheme(evidence)
     if evidence.protocol != "http":
         return False
-    environment = source_pod.read_environment(home, evidence.pod)
+    environment = source_access.read_environment(home, evidence.pod)
     try:
-        proxy = source_pod.find_proxy(environment, evidence.target, evidence.scheme)
+        proxy = source_access.find_proxy(environment, evidence.target, evidence.scheme)
     except MeshkitError as error:
         proxy = None
         evidence.unavailable["the pod's proxy"] = error.text

@@ -25,7 +25,7 @@ from meshkit.diagnosis.trace.plain.collect import (
     pod_inspection,
     proxy_log,
     service_backends,
-    source_pod,
+    source_access,
 )
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import Objects, get_cluster
 from meshkit.diagnosis.trace.plain.collect.path_survey import Survey
@@ -61,7 +61,7 @@ class Tracer:
         clock = self.session.clock
         kube = self.session.kube[self.source.cluster]
         began = clock.monotonic()
-        pod = source_pod.find_pod(kube, self.source, self.options.image)
+        pod = source_access.find_pod(kube, self.source, self.options.image)
         self._find_target(self._open_clusters({}))
         with open_access(self.session, kube, pod, self.options, self.confirm) as access, explain_loss(kube, pod):
             evidence = self._collect(pod, access)

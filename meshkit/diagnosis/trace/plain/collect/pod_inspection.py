@@ -27,8 +27,7 @@ from meshkit.diagnosis.trace.plain.causes.response_causes import NOTICEABLE_S
 from meshkit.diagnosis.trace.plain.collect import first_request, source_access
 from meshkit.diagnosis.trace.plain.collect.cluster_objects import READ_S, read_output
 from meshkit.diagnosis.trace.plain.collect.first_request import create_request
-from meshkit.diagnosis.trace.plain.collect.source_access import Agent, hide_secrets
-from meshkit.diagnosis.trace.plain.collect.source_pod import is_windows
+from meshkit.diagnosis.trace.plain.collect.source_access import Agent, hide_secrets, is_windows
 from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Inside, Throttling
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Endpoint
