@@ -46,7 +46,7 @@ class _Search:
         """Raise ForbiddenError if the user may not search a cluster that has a release, or may have the only ones."""
         releases = release_records.group_sightings(self.seen).values()
         for errors in [self.find_missing(each) for each in releases] or [dict(self.errors)]:
-            denials.require_none((f"the releases in {name}", error.text) for name, error in errors.items())
+            denials.require_none((f"the releases in {name}", error) for name, error in errors.items())
 
     def require_complete(self, sightings: Mapping[str, Sighting]) -> list[ClusterChange]:
         """Return the skipped clusters of a release, or raise their errors."""
@@ -67,7 +67,7 @@ def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, .
             try:
                 return object_drift.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
             except (UnreachableError, ForbiddenError) as error:
-                denials.require_none([(f"release {each.name} in {each.cluster}", error.text)])
+                denials.require_none([(f"release {each.name} in {each.cluster}", error)])
                 return replace(each, state=UNREACHABLE, detail=error.text)
 
         found = call_each(inspect, release_records.summarize(search.seen))

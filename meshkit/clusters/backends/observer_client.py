@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import urlencode
 
-from meshkit.base.denials import OBSERVER_HINT, THROUGH_OBSERVER
+from meshkit.base.denials import OBSERVER_HINT, THROUGH_OBSERVER, ObserverError
 from meshkit.base.errors import ForbiddenError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model import observer_protocol
@@ -35,10 +35,6 @@ CONCURRENT_REQUESTS = 24
 
 class NotRelayedError(ForbiddenError):
     """The user has neither role, or the role doesn't include the page. Report the refusal of Kubernetes instead."""
-
-
-class ObserverError(ForbiddenError):
-    """The observer doesn't work. This is no UnreachableError, because it shows nothing about the mesh's pods."""
 
 
 class SilentPodError(UnreachableError):
@@ -79,7 +75,7 @@ class ObserverClient:
         return frozenset(self._log_in().tokens) - {NAMESPACE}
 
     def send(self, request: Request) -> list[Response]:
-        """Return a response for each path. Raise the errors of this module and those of ``Kube.pod_get``."""
+        """Return a response for each path. Raise ObserverError, or an error of this module or of ``Kube.pod_get``."""
         login = self._log_in()
         try:
             text = self._relay(login, request)

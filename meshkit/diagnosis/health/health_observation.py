@@ -47,9 +47,7 @@ class Observation(TestedState):
         )
         denials.require_none((f"the servers' logs in {dc.name}", dc.volumes_error) for dc in self.datacenters)
         denials.require_none(self.exposed.unavailable.items())
-        denials.require_none(
-            (f"the exports of {name}", error.text) for name, error in self.exposed.exports.errors.items()
-        )
+        denials.require_none((f"the exports of {name}", error) for name, error in self.exposed.exports.errors.items())
         for name, results in (*self.schedules.items(), *self.node_schedules.items()):
             if isinstance(results, Unreadable):
                 denials.require_none([(f"the scheduled probes of {name}", results.text)])

@@ -6,9 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from fakes.clock import FakeClock
+from meshkit.base.denials import ObserverError
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.model.observer_protocol import NAMESPACE, REFUSED, VERSION
-from meshkit.clusters.backends.observer_client import ObserverClient, ObserverError
+from meshkit.clusters.backends.observer_client import ObserverClient
 from meshkit.clusters.wrappers.fallback_paths import ObservedKube
 
 REFUSAL = ForbiddenError('cannot get resource "pods/portforward"')
