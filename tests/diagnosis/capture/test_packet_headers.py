@@ -1,4 +1,7 @@
-"""Test parsing IP and TCP headers."""
+"""Test that scapy, which is slow, parses as little as possible.
+
+Test parsing IP and TCP headers.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,29 @@ from scapy.layers.inet import IP, TCP, UDP
 from scapy.layers.inet6 import IPv6
 from scapy.layers.l2 import Ether
 
+from diagnosis.capture.files import ppp
 from meshkit.diagnosis.capture import packet_headers
 from meshkit.diagnosis.capture.packet_headers import SkippedError, TcpSegment
 from meshkit.diagnosis.capture.pod.captured_packets import Packet
+
+
+def test_beacon_is_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(packet_headers, "_load_parsers", pytest.fail)
+    assert packet_headers.find_rare_ip(b"\0\0\x08\0\0\0\0\0\x80\0" + bytes(200), packet_headers.RADIOTAP) is None
+
+
+def test_parser_stops_at_ip() -> None:
+    frame = ppp(bytes(IP(src="192.0.2.1", dst="192.0.2.2") / TCP()))
+    assert packet_headers.find_rare_ip(frame, packet_headers.PPP) == 2
+    assert TCP not in packet_headers._load_parsers()[packet_headers.PPP](frame)
+
+
+def test_repeated_frame_is_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    frame = ppp(bytes(IP(src="192.0.2.1", dst="192.0.2.3")))
+    assert packet_headers.find_rare_ip(frame, packet_headers.PPP) == 2
+    monkeypatch.setattr(packet_headers, "_load_parsers", pytest.fail)
+    assert packet_headers.find_rare_ip(frame, packet_headers.PPP) == 2
+
 
 V4 = IP(src="10.0.0.1", dst="10.0.0.2")
 V6 = IPv6(src="fd00::1", dst="fd00::2")
