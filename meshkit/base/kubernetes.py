@@ -20,6 +20,7 @@ REVISION_LABEL = "meshkit-revision"
 DESCRIPTION_LABEL = "meshkit-description"
 ZONE_LABEL = "topology.kubernetes.io/zone"
 REGION_LABEL = "topology.kubernetes.io/region"
+OS_LABEL = "kubernetes.io/os"
 MAX_LABEL = 63
 """Maximum length of a label's value."""
 

@@ -16,6 +16,7 @@ from functools import partial
 
 from meshkit.base.config import datacenter_names, tags
 from meshkit.base.config.tags import get_file, has_tags, parse_selectors
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
 from meshkit.base.model.federation_state import Candidate
 from meshkit.base.platforms import platform_catalog
@@ -254,5 +255,4 @@ def _create_no_match_error(
 
 
 def _join(words: Sequence[str]) -> str:
-    more = len(words) - _MAX_LISTED
-    return ", ".join(words[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
+    return format_names(words, _MAX_LISTED)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.kubernetes import get_labels, get_name, get_value, is_ready, is_selected
+from meshkit.base.kubernetes import OS_LABEL, get_labels, get_name, get_value, is_ready, is_selected
 from meshkit.base.model.federation_state import Crowding, ReplicaGroup
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.node_states import get_zone
@@ -15,7 +15,6 @@ NODE_FIELDS = (
     *("metadata.name", "metadata.labels", "spec.unschedulable", "spec.taints"),
     *("status.conditions.type", "status.conditions.status"),
 )
-OS_LABEL = "kubernetes.io/os"
 NODE_AFFINITY = "spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution"
 
 MIN_SERVERS_TO_MOVE = 3

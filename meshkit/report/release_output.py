@@ -6,6 +6,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Sequence
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.model.changes import format_deletions
 from meshkit.deploy.release_outcomes import (
     DRIFTED,
@@ -72,7 +73,7 @@ def format_result(rollout: Rollout) -> str:
     parts = []
     for action, text in RESULTS.items():
         if names := [each.cluster for each in rollout.clusters if each.action == action]:
-            parts.append(f"{text} {_join(names)}")
+            parts.append(f"{text} {format_names(names, MAX_NAMES)}")
     if not parts:
         parts.append("moved the traffic" if rollout.traffic else "nothing to change")
     return f"{rollout.name}: {'; '.join(parts)}"
@@ -120,11 +121,7 @@ def format_history(found: Sequence[HistoryEntry]) -> str:
         groups[
             each.started, f"{each.namespace}/{each.name}", each.operator, each.action, each.version or "-", each.result
         ].append(f"{each.cluster} ({each.revision})" if each.revision else each.cluster)
-    rows = [(f"{started[:19]}Z", *rest, _join(names)) for (started, *rest), names in groups.items()]
+    rows = [(f"{started[:19]}Z", *rest, format_names(names, MAX_NAMES)) for (started, *rest), names in groups.items()]
     return formatting.table(
         ("started", "release", "operator", "action", "version", "result", "clusters (revision)"), rows
     )
-
-
-def _join(names: Sequence[str]) -> str:
-    return ", ".join(names[:MAX_NAMES]) + (f" and {len(names) - MAX_NAMES} more" if names[MAX_NAMES:] else "")

@@ -10,12 +10,10 @@ from typing import Any
 
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
+from meshkit.base.files.inputs import GIB, KIB, MIB
 from meshkit.base.model.exposure import DEFAULT, ProxySettings
 
-KI = 1 << 10
-MI = 1 << 20
-GI = 1 << 30
-SIZES = {"Gi": GI, "Mi": MI, "Ki": KI, "G": 10**9, "M": 10**6, "k": 10**3, "": 1}
+SIZES = {"Gi": GIB, "Mi": MIB, "Ki": KIB, "G": 10**9, "M": 10**6, "k": 10**3, "": 1}
 AGENT_CPU_LIMIT_MILLIS = 500
 """The agent's CPU limit if only Envoy's is set. A quota on limits.cpu needs one for each container."""
 
@@ -72,14 +70,14 @@ QUANTITIES = {
     "workers": Setting("workers", COUNT, default=1, least=1, most=64),
     "cpu": Setting("cpu_millis", CPU, default=50, least=1, most=64_000),
     "cpuLimit": Setting("cpu_limit_millis", CPU, default=0, least=100, most=64_000),
-    "memory": Setting("memory_bytes", BYTES, default=64 * MI, least=16 * MI, most=256 * GI),
-    "memoryLimit": Setting("memory_limit_bytes", BYTES, default=GI, least=128 * MI, most=256 * GI),
+    "memory": Setting("memory_bytes", BYTES, default=64 * MIB, least=16 * MIB, most=256 * GIB),
+    "memoryLimit": Setting("memory_limit_bytes", BYTES, default=GIB, least=128 * MIB, most=256 * GIB),
     "connections": Setting("connections", COUNT, default=3000, least=1, most=1_000_000),
-    "window": Setting("window_bytes", BYTES, default=512 * KI, least=64 * KI, most=64 * MI),
+    "window": Setting("window_bytes", BYTES, default=512 * KIB, least=64 * KIB, most=64 * MIB),
     "agentCpu": Setting("agent_cpu_millis", CPU, default=20, least=1, most=64_000),
     "agentCpuLimit": Setting("agent_cpu_limit_millis", CPU, default=0, least=100, most=64_000),
-    "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MI, least=16 * MI, most=256 * GI),
-    "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MI, least=128 * MI, most=256 * GI),
+    "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MIB, least=16 * MIB, most=256 * GIB),
+    "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MIB, least=128 * MIB, most=256 * GIB),
 }
 SETTINGS = (*QUANTITIES, ACCESS_LOG, RECORD_PATHS, OTLP_COLLECTOR)
 """All keys."""

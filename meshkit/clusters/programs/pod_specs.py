@@ -9,14 +9,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.base.kubernetes import MANAGED, Manifest
+from meshkit.base.kubernetes import MANAGED, OS_LABEL, Manifest
 
 # Another mesh's proxy would accept each connection itself, so that all targets would seem reachable. A sidecar would
 # also keep a Job from ending. The labels are for Istio's sidecars and its ambient mode.
 NO_MESH_LABELS = {"sidecar.istio.io/inject": "false", "istio.io/dataplane-mode": "none"}
 NO_MESH_ANNOTATIONS = {"linkerd.io/inject": "disabled", "consul.hashicorp.com/connect-inject": "false"}
 
-LINUX_NODES = {"kubernetes.io/os": "linux"}
+LINUX_NODES = {OS_LABEL: "linux"}
 
 
 @dataclass(frozen=True)

@@ -8,12 +8,11 @@ from typing import Any
 
 import yaml
 
-from meshkit.base.kubernetes import Manifest, get_value
+from meshkit.base.kubernetes import OS_LABEL, Manifest, get_value
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.yaml import yaml_loader
 from meshkit.mesh.consul.common_values import nest_values
 
-OS_LABEL = "kubernetes.io/os"
 LINUX = {OS_LABEL: "linux"}
 KEYS = ("nodeSelector", "tolerations")
 PROBE = "probe"

@@ -14,12 +14,12 @@ from typing import Any
 from kubernetes.utils import quantity as kubernetes_quantity
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.base.kubernetes import Manifest, get_value
+from meshkit.base.kubernetes import OS_LABEL, Manifest, get_value
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.mesh.consul import pod_placement
-from meshkit.mesh.consul.pod_placement import OS_LABEL, Placement
+from meshkit.mesh.consul.pod_placement import Placement
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.charts.chart_interface import Pods
 

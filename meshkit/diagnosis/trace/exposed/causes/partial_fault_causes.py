@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.model.thresholds import SLOW_STEP_S, is_breaking, is_lossy
@@ -440,9 +441,7 @@ def _detect_stalls(evidence: ExposedEvidence) -> Problems:
     stalls = evidence.stalls
     if stalls.total() >= max(MIN_STALLS, MAX_STALLS * evidence.request_count):
         names = {each.caller_address: each.caller for each in evidence.recorded or ()}
-        callers = ", ".join(names.get(address, address) for address, _ in stalls.most_common(MAX_NAMED))
-        more = f" and {len(stalls) - MAX_NAMED} more" if len(stalls) > MAX_NAMED else ""
+        callers = format_names([names.get(address, address) for address, _ in stalls.most_common()], MAX_NAMED)
         yield Problem(
-            f"{stalls.total()} recent connections to {evidence.path.address} stalled "
-            f"between the proxies and {callers}{more}"
+            f"{stalls.total()} recent connections to {evidence.path.address} stalled between the proxies and {callers}"
         )

@@ -9,6 +9,7 @@ then reach the Envoy. Comparing both datacenters with the Envoy's counters shows
 
 from __future__ import annotations
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.diagnosis.trace.common.consul_catalog import PERMISSIONS, Rule
 from meshkit.diagnosis.trace.engine.cause import Causes
@@ -87,7 +88,7 @@ def _describe(check: TokenCheck) -> str:
 def _list_rights(check: TokenCheck) -> str:
     needs: tuple[Need, ...] = (*check.unmet, *check.partly_met)
     rights = list(dict.fromkeys(str(right) for need in needs for right in need))
-    return ", ".join(rights[:MAX_RIGHTS]) + (f" and {len(rights) - MAX_RIGHTS} more" if rights[MAX_RIGHTS:] else "")
+    return format_names(rights, MAX_RIGHTS)
 
 
 def _create_fix(check: TokenCheck) -> str:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Message, Progress
-from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, has_condition
+from meshkit.base.kubernetes import OS_LABEL, ZONE_LABEL, Manifest, get_labels, get_name, get_value, has_condition
 from meshkit.base.model.federation import is_address
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.session import AnySession
@@ -31,7 +31,6 @@ TIMEOUT_S = 1.5
 """Enough for one lost packet. Only a success leads to a conclusion."""
 
 NODE_FIELDS = ("metadata.name", "metadata.labels", "spec.taints", "spec.unschedulable", "status.conditions")
-ZONE = "topology.kubernetes.io/zone"
 OTHER_SOURCES = "other sources"
 UNUSED_PORT = 64_999
 """A port above those that Linux and Kubernetes assign. Security groups for nodes usually allow high ports."""
@@ -172,7 +171,7 @@ def _choose_node(home: Objects, pod: Manifest, avoided: str) -> str:
     nodes = {get_name(each): each for each in home.list("Node", only=NODE_FIELDS) or ()}
     own = get_labels(nodes.pop(pod["spec"]["nodeName"], {"metadata": {}}))
     nodes.pop(avoided, None)
-    wanted = {"kubernetes.io/os": "linux", **pod["spec"].get("nodeSelector", {})}
+    wanted = {OS_LABEL: "linux", **pod["spec"].get("nodeSelector", {})}
     usable = [
         node
         for node in nodes.values()
@@ -180,7 +179,8 @@ def _choose_node(home: Objects, pod: Manifest, avoided: str) -> str:
         and not (get_value(node, "spec.taints") or get_value(node, "spec.unschedulable"))
         and wanted.items() <= get_labels(node).items()
     ]
-    return get_name(min(usable, key=lambda each: get_labels(each).get(ZONE) != own.get(ZONE))) if usable else ""
+    zone = own.get(ZONE_LABEL)
+    return get_name(min(usable, key=lambda each: get_labels(each).get(ZONE_LABEL) != zone)) if usable else ""
 
 
 def _create_neighbor(pod: Manifest) -> Manifest:
@@ -188,5 +188,5 @@ def _create_neighbor(pod: Manifest) -> Manifest:
     kept = {
         key: pod["spec"][key] for key in ("containers", "securityContext", "imagePullSecrets") if key in pod["spec"]
     }
-    spec = {**kept, "nodeSelector": {"kubernetes.io/os": "linux"}}
+    spec = {**kept, "nodeSelector": {OS_LABEL: "linux"}}
     return {"metadata": {"name": get_name(pod), "namespace": pod["metadata"]["namespace"]}, "spec": spec, "status": {}}
