@@ -62,7 +62,9 @@ def test_no_message_has_repr_of_exception() -> None:
 
 def test_rich_draws_behind_filter() -> None:
     """The filter would show the escape sequences of a live view as text."""
-    assert [place for place, line in read_lines() if re.search(r"\bConsole\((?!file=output_filter.unfiltered|$)", line)] == []
+    assert [
+        place for place, line in read_lines() if re.search(r"\bConsole\((?!file=output_filter.unfiltered|$)", line)
+    ] == []
 
 
 def test_redaction_keeps_own_sentences() -> None:

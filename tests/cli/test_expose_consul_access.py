@@ -1,13 +1,14 @@
 """Test that exposures decide which proxies may connect to Consul's servers."""
 
+from fakes import saved_federations
 from fakes.proxies import FakeProxies
 from fakes.server_access import DNS, find_open_ports, read_policy
 from meshkit.base.model.exposure import PROXY_LABELS
-from meshkit.mesh.federation import runner, server_policy
+from meshkit.mesh.federation import server_policy
 
 
 def test_proxies_are_admitted_only_while_their_namespace_has_an_exposure(world, meshkit):
-    runner.run(world.context())
+    saved_federations.federate(world)
     FakeProxies(world)
 
     planned = meshkit("expose", "eks/shop/backend", "--to", "aks/web", "--dry-run")

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from fakes import saved_federations
 from fakes.federation import FakeFederation
 from meshkit.mesh.federation import runner
 
@@ -14,7 +15,7 @@ from meshkit.mesh.federation import runner
 def test_destroy_keeps_state_of_other_federation_with_same_name(
     world: FakeFederation, meshkit: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    runner.run(world.context())
+    saved_federations.federate(world)
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "mine"))
     mine = FakeFederation(("gcp", "azure"))
     runner.run(mine.context())

@@ -2,8 +2,8 @@
 
 import pytest
 
+from fakes import saved_federations
 from fakes.proxies import FakeProxies
-from meshkit.mesh.federation import runner
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from meshkit.mesh.federation import runner
     ],
 )
 def test_only_surprising_command_warns(world, meshkit, surprising, usual, warning):
-    runner.run(world.context())
+    saved_federations.federate(world)
     FakeProxies(world)
     assert meshkit("expose", "eks/shop/backend", "--to", "aks/web").code == 0
 

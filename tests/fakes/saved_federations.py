@@ -60,15 +60,16 @@ class _Saved:
 
 
 def save(monkeypatch, folder):
-    """Create a federation with each chart. No test may have patched meshkit yet."""
+    """Create a federation with each chart, and one of three clusters. No test may have patched meshkit yet."""
     official = FakeFederation(polls=0)
     official.federation = officially(official.federation)
-    for chart, world in (("light", FakeFederation()), ("official", official)):
-        monkeypatch.setenv("MESHKIT_STATE_DIR", str(folder / chart))
-        _saved[chart] = _Saved(world)
+    worlds = {"light": FakeFederation(), "official": official, "three": FakeFederation(("aks", "eks", "gke"))}
+    for kind, world in worlds.items():
+        monkeypatch.setenv("MESHKIT_STATE_DIR", str(folder / kind))
+        _saved[kind] = _Saved(world)
 
 
-def federate(world, chart="light"):
+def federate(world, kind="light"):
     """Replace everything in a new world with a healthy federation, without the events of its installation."""
-    _saved[chart].copy_into(world)
+    _saved[kind].copy_into(world)
     return world

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from fakes import plans
+from fakes import plans, saved_federations
 from fakes.faults import Killed, Killer
 from fakes.federation import OFFICIAL, FakeFederation, officially
 from fakes.kube import FakeCluster
@@ -28,8 +28,7 @@ from meshkit.mesh.federation.state_directory import State
 @pytest.fixture
 def three() -> FakeFederation:
     """Return three federated clusters."""
-    made = FakeFederation(("aks", "eks", "gke"))
-    runner.run(made.context())
+    made = saved_federations.federate(FakeFederation(), "three")
     return made
 
 
