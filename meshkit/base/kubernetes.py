@@ -20,9 +20,13 @@ REVISION_LABEL = "meshkit-revision"
 DESCRIPTION_LABEL = "meshkit-description"
 ZONE_LABEL = "topology.kubernetes.io/zone"
 REGION_LABEL = "topology.kubernetes.io/region"
+NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 OS_LABEL = "kubernetes.io/os"
 MAX_LABEL = 63
 """Maximum length of a label's value."""
+
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+RBAC = "rbac.authorization.k8s.io"
 
 MANAGED = {"app.kubernetes.io/managed-by": "meshkit"}
 MANAGED_SELECTOR = "app.kubernetes.io/managed-by=meshkit"

@@ -18,6 +18,7 @@ from meshkit.base.config import datacenter_names, tags
 from meshkit.base.config.tags import get_file, has_tags, parse_selectors
 from meshkit.base.config.wording import format_names
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
+from meshkit.base.kubernetes import NAMESPACE_LABEL
 from meshkit.base.model.federation_state import Candidate
 from meshkit.base.platforms import platform_catalog
 from meshkit.base.platforms.platform_catalog import ClusterAttributes
@@ -28,7 +29,6 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.context_names import find_context, find_platform
 
-_NAME_LABEL = "kubernetes.io/metadata.name"
 _NODE_FIELDS = ("metadata.name", "metadata.labels", "spec.providerID")
 
 
@@ -88,7 +88,7 @@ def _find_common_labels(nodes: Sequence[Manifest]) -> dict[str, str]:
 
 def _get_labels(manifest: Manifest) -> dict[str, str]:
     labels = manifest["metadata"].get("labels") or {}
-    return {str(k): str(v) for k, v in labels.items() if k != _NAME_LABEL}
+    return {str(k): str(v) for k, v in labels.items() if k != NAMESPACE_LABEL}
 
 
 TIMEOUT_S = 20.0

@@ -8,10 +8,10 @@ import pytest
 from fakes import saved_federations
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases, FakeTraffic
+from meshkit.base.kubernetes import LAST_APPLIED
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.deploy.routed_services import PODS_LABEL
-from meshkit.services.expose.planning.exposure_objects import LAST_APPLIED
 
 EXPOSE = "expose eks/shop/backend --to aks/web"
 IMPORT = Ref("Service", "backend", "web")

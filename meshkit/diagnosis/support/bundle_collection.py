@@ -29,6 +29,7 @@ from typing import Any, TypeVar
 import meshkit
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Progress
+from meshkit.base.kubernetes import LAST_APPLIED
 from meshkit.base.model.exposure import SHARED_NAMESPACE, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
@@ -277,7 +278,6 @@ RELEASES = (CONSUL_RELEASE, PROBE_RELEASE, SCHEDULE_RELEASE)
 CONCURRENT_LOGS = 8
 """The maximum number of logs to read at the same time from one API server."""
 
-LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 OMITTED_FIELDS = frozenset({"managedFields", LAST_APPLIED})
 
 FILES = {

@@ -26,7 +26,7 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, Usa
 from meshkit.base.events import Note
 from meshkit.base.files import formats
 from meshkit.base.files.inputs import format_size
-from meshkit.base.kubernetes import MANAGED, kubectl
+from meshkit.base.kubernetes import MANAGED, RBAC, kubectl
 from meshkit.base.model.changes import Deletion
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.client_protocols import Manifest, Permission, Ref
@@ -318,7 +318,6 @@ def _pack_if_large(values: dict[str, Any]) -> dict[str, Any]:
     return values | {"probes": [], "wanted": "[]", "packed": packed}
 
 
-RBAC = "rbac.authorization.k8s.io"
 DEFAULT_NAMESPACES: Mapping[str, Relevance] = {"kube-system": "all", "default": "nodes"}
 """Kubernetes stores the events of nodes in the namespace ``default``."""
 

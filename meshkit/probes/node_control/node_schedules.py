@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from meshkit.base.errors import ForbiddenError, UsageError
+from meshkit.base.kubernetes import RBAC
 from meshkit.clusters.backends.client_protocols import Permission, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.pod_problems import get_unready_reason
@@ -24,8 +25,8 @@ from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
 
 PERMISSIONS = (
     Permission("list", "nodes"),
-    Permission("create", "clusterroles", "rbac.authorization.k8s.io"),
-    Permission("create", "clusterrolebindings", "rbac.authorization.k8s.io"),
+    Permission("create", "clusterroles", RBAC),
+    Permission("create", "clusterrolebindings", RBAC),
     Permission("create", "priorityclasses", "scheduling.k8s.io"),
 )
 

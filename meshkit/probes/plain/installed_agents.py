@@ -14,7 +14,7 @@ from typing import Any
 from meshkit.base.config import config_files
 from meshkit.base.config.config_files import Problem
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.kubernetes import MANAGED_SELECTOR
+from meshkit.base.kubernetes import MANAGED_SELECTOR, RBAC
 from meshkit.base.model.changes import Deletion
 from meshkit.base.pod.keeper_addresses import list_hosts
 from meshkit.clusters.backends.client_protocols import Ref
@@ -43,7 +43,7 @@ PERMISSIONS = (
     *plain_agents.EXEC,
     *plain_agents.PORT_FORWARD,
     ("create", "deployments", "apps"),
-    ("create", "rolebindings", "rbac.authorization.k8s.io"),
+    ("create", "rolebindings", RBAC),
 )
 _EXAMPLE = "write values of the mesh-probe chart, such as monitoring: {prometheusRule: {enabled: true}}"
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from meshkit.base.kubernetes import MANAGED
+from meshkit.base.kubernetes import MANAGED, RBAC
 from meshkit.base.model.exposure import CONTROLLER, CONTROLLER_PORT, NONE, PROXY_LABELS, SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
@@ -80,7 +80,6 @@ def _create_definition(kind: str, described: Manifest) -> Manifest:
     return create_object(CRD, DEFINITIONS[kind].name, namespace="", spec=spec)
 
 
-RBAC = "rbac.authorization.k8s.io"
 DISCOVERY = "discovery.k8s.io"
 WATCH = ("list", "watch")
 READ = ("get", *WATCH)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from meshkit.base import denials
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
+from meshkit.base.kubernetes import RBAC
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
@@ -26,7 +27,6 @@ HINT = (
     "token. meshkit's source code has them as Roles in docs/operations/examples/exposer.yaml"
 )
 MANAGE = ("get", "list", "create", "patch", "delete")
-RBAC = "rbac.authorization.k8s.io"
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from typing import Any
 
 import meshkit
 from meshkit.base.config import proxy_settings
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import RBAC, get_value
 from meshkit.base.model.exposure import Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.pod.pod_kubernetes import ACCOUNT
@@ -154,7 +154,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
         yield create_policy(proxy_config.describe_site(federation, dc, place), called)
     yield create("ServiceAccount")
     yield create("Role", rules=_create_role_rules())
-    role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
+    role = {"apiGroup": RBAC, "kind": "Role", "name": PROXY}
     yield create(
         "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
     )

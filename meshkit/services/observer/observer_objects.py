@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from meshkit.base.kubernetes import create_namespace
+from meshkit.base.kubernetes import RBAC, create_namespace
 from meshkit.base.model.exposure import SHARED_NAMESPACE
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.observer_protocol import LABELS, NAME, NAMESPACE, ON_CALL, PORT, TEAM
@@ -21,7 +21,7 @@ from meshkit.clusters.programs.python_image import DEFAULT_IMAGE
 from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.mesh_manifests import FEDERATION_CONFIGMAP
 from meshkit.probes.pod.expected_exposures import INDEX
-from meshkit.services.exports.export_objects import DISCOVERY, GROUP, RBAC, allow, create_object
+from meshkit.services.exports.export_objects import DISCOVERY, GROUP, allow, create_object
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 from meshkit.services.expose.proxy_objects import create_placement
 from meshkit.services.observer.pod.page_allowlist import MESH_WORKLOADS

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from meshkit.base.kubernetes import LAST_APPLIED
 from meshkit.diagnosis.support import bundle_collection
 
 SINCE = datetime(2026, 11, 25, 8, tzinfo=UTC)
@@ -18,7 +19,7 @@ def test_bulky_fields_are_omitted() -> None:
             "metadata": {
                 "name": "x",
                 "managedFields": [{}],
-                "annotations": {bundle_collection.LAST_APPLIED: "{}", "a": "b"},
+                "annotations": {LAST_APPLIED: "{}", "a": "b"},
             },
             "binaryData": {"agent.zip": "QUJD"},
         }

@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from meshkit.base.kubernetes import Manifest, get_labels, get_name, is_selected
+from meshkit.base.kubernetes import NAMESPACE_LABEL, Manifest, get_labels, get_name, is_selected
 from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.diagnosis.trace.common.application_hop import find_port
 from meshkit.diagnosis.trace.plain.plain_arguments import format_range, is_in_range
@@ -25,7 +25,6 @@ from meshkit.diagnosis.trace.plain.plain_path import Backend
 
 Direction = Literal["ingress", "egress"]
 PEERS = {"ingress": "from", "egress": "to"}
-NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 GENERATED_LABELS = ("-hash", "controller-uid", "job-name", "pod-template-generation", "/pod-name", "-index")
 """Suffixes of the label keys that controllers add to pods. Their values change, so selectors must not use them."""
 

@@ -14,14 +14,21 @@ from ipaddress import ip_network
 from typing import Any
 
 from meshkit.base.files import formats
-from meshkit.base.kubernetes import MANAGED, Manifest, find_difference, get_name, get_value
+from meshkit.base.kubernetes import (
+    LAST_APPLIED,
+    MANAGED,
+    NAMESPACE_LABEL,
+    Manifest,
+    find_difference,
+    get_name,
+    get_value,
+)
 from meshkit.base.model.exposure import EVERYONE, PROXY_LABELS, Exposure
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.services.expose.planning.site_configs import POLICY_ENTRIES, Site
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONFIG_KEY, MEMBER_LABEL, MESH_PORT, PROXY
 
 APP_PROTOCOLS = {"http2": "kubernetes.io/h2c"}
-LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 def create_object(kind: str, name: str, namespace: str, **body: Any) -> Manifest:
@@ -110,8 +117,6 @@ def is_current(wanted: Manifest, found: Manifest | None) -> bool:
     return wanted["kind"] != "NetworkPolicy" or read_access(wanted) == read_access(found)
 
 
-NAME_LABEL = "kubernetes.io/metadata.name"
-
 Access = Mapping[str, Collection[int]]
 """The open ports by caller, which is a namespace, a CIDR or EVERYONE."""
 
@@ -155,7 +160,7 @@ def read_access(policy: Manifest | None) -> Access:
         ports = [port for each in numbered for port in range(each["port"], each.get("endPort", each["port"]) + 1)]
         for peer in rule.get("from") or [{}]:
             labels = get_value(peer, "namespaceSelector.matchLabels") or {}
-            access[labels.get(NAME_LABEL) or get_value(peer, "ipBlock.cidr") or EVERYONE].update(ports)
+            access[labels.get(NAMESPACE_LABEL) or get_value(peer, "ipBlock.cidr") or EVERYONE].update(ports)
     return access
 
 
@@ -222,4 +227,4 @@ def _find_excess(site: Site, counts: Mapping[str, int]) -> dict[str, int]:
 def _create_peer(caller: str) -> Manifest:
     if "/" in caller:
         return {"ipBlock": {"cidr": caller}}
-    return {"namespaceSelector": {"matchLabels": {NAME_LABEL: caller}}}
+    return {"namespaceSelector": {"matchLabels": {NAMESPACE_LABEL: caller}}}

@@ -10,7 +10,8 @@ from random import Random
 import pytest
 
 from fakes.random_policies import APPS, PORTS, create_spec
-from meshkit.diagnosis.trace.plain.network_policies import NAMESPACE_LABEL, Flow, Party, create_allowing, decide
+from meshkit.base.kubernetes import NAMESPACE_LABEL
+from meshkit.diagnosis.trace.plain.network_policies import Flow, Party, create_allowing, decide
 from meshkit.lab.traffic import policy_rules
 
 NAMESPACES = {"shop": {NAMESPACE_LABEL: "shop", "team": "a"}, "bank": {NAMESPACE_LABEL: "bank"}}
