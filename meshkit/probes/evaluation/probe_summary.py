@@ -20,8 +20,10 @@ from meshkit.probes.reasons import OK
 from meshkit.probes.sample import Clock, Sample, Series
 
 RELATIVE_ERROR = 0.001
-_GROWTH = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
-_LOG_GROWTH = math.log(_GROWTH)
+GROWTH = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
+"""Ratio between the limits of a bucket. Bucket ``i`` has values from ``GROWTH ** (i - 1)`` to ``GROWTH ** i``."""
+
+_LOG_GROWTH = math.log(GROWTH)
 MAX_DISTANCE = 50_000
 """Largest absolute bucket number. Bucket 0 contains 1 second, and bucket 50,000 about 1e43 seconds."""
 
@@ -113,7 +115,7 @@ class Sketch:
 
 def get_bucket_value(bucket: int) -> float:
     """Return the value in the middle of a bucket."""
-    return 2 * _GROWTH**bucket / (_GROWTH + 1)
+    return 2 * GROWTH**bucket / (GROWTH + 1)
 
 
 def _check_count(value: Any) -> int:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from meshkit.probes.evaluation.connection_layers import LAYERS, MESH, NETWORK, Link
-from meshkit.probes.evaluation.probe_summary import RELATIVE_ERROR, Sketch, Summary
+from meshkit.probes.evaluation.probe_summary import GROWTH, Sketch, Summary
 from meshkit.probes.outages import outage_texts
 from meshkit.probes.outages.outage_records import Outage
 from meshkit.report.formatting import NOTHING, count, format_difference, format_duration, format_share
@@ -73,8 +73,6 @@ def format_date(at: float) -> str:
     return f"{datetime.fromtimestamp(at, UTC):%-d %b %Y}"
 
 
-GROWTH = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
-"""Ratio between the limits of a bucket. Bucket ``i`` has values from ``GROWTH ** (i - 1)`` to ``GROWTH ** i``."""
 MIN_BUCKETS = 12
 MAX_BARS = 40
 HISTOGRAM_HEIGHT = 100

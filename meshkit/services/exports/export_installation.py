@@ -38,8 +38,10 @@ from meshkit.clusters.programs.pod_program import Program
 from meshkit.clusters.protected_objects import CRD, is_managed
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import dns_forwarding
+from meshkit.mesh.federation.dns.dns_zones import EXPORTS_SERVER
+from meshkit.mesh.federation.mesh_manifests import get_ref
 from meshkit.services.exports import export_objects, export_reader, export_removal, export_zones
-from meshkit.services.exports.export_objects import COMPONENT, DNS_SERVER, GROUP, VERSIONS, get_ref
+from meshkit.services.exports.export_objects import COMPONENT, GROUP, VERSIONS
 from meshkit.services.exports.pod import import_writer
 from meshkit.services.exports.pod.export_documents import IMPORT_FAILED
 from meshkit.services.expose import exposure_verification, proxy_installation, proxy_objects, proxy_status
@@ -216,7 +218,7 @@ def _install(context: Context, dc: Datacenter) -> None:
         export_removal.delete_objects(kube, export_objects.create_dns_server(context.federation, dc))
 
     def pending() -> str:
-        for name in (CONTROLLER,) if zone == NONE else (CONTROLLER, DNS_SERVER):
+        for name in (CONTROLLER,) if zone == NONE else (CONTROLLER, EXPORTS_SERVER):
             if reason := get_unready_reason(kube.get(Ref("Deployment", name, SHARED_NAMESPACE)), "pod"):
                 return f"{name}: {reason}"
         return ""

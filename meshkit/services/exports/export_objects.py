@@ -32,7 +32,6 @@ from meshkit.services.expose.planning.site_configs import CONTROLLER_SETTINGS, c
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL, PROXY, SERVICE_LABEL
 from meshkit.services.expose.proxy_objects import EVICTION_POLICY, create_placement
 
-DNS_SERVER = EXPORTS_SERVER
 COMPONENT = "meshkit.dev/exports"
 """The label of the pods of the controller and the DNS server. Its value is their Deployment."""
 
@@ -43,11 +42,6 @@ def create_object(kind: str, name: str, namespace: str = SHARED_NAMESPACE, **bod
     if namespace:
         metadata["namespace"] = namespace
     return {"apiVersion": KINDS[kind][0], "kind": kind, "metadata": metadata, **body}
-
-
-def get_ref(manifest: Manifest) -> Ref:
-    """Return the reference to an object."""
-    return Ref(manifest["kind"], manifest["metadata"]["name"], manifest["metadata"].get("namespace", ""))
 
 
 GROUP = "multicluster.x-k8s.io"
@@ -133,13 +127,13 @@ def create_for_proxies() -> Iterator[Manifest]:
 
 def _create_for_dns() -> Iterator[Manifest]:
     """Yield the account of the DNS server."""
-    yield create_object("ServiceAccount", DNS_SERVER)
+    yield create_object("ServiceAccount", EXPORTS_SERVER)
     rules = [
         allow("", ["namespaces", "services"], WATCH),
         allow(DISCOVERY, ["endpointslices"], WATCH),
         allow(GROUP, ["serviceimports"], WATCH),
     ]
-    yield from _grant(DNS_SERVER, rules)
+    yield from _grant(EXPORTS_SERVER, rules)
 
 
 def create_for_teams() -> Iterator[Manifest]:
@@ -264,14 +258,14 @@ def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manife
     """Yield a CoreDNS that answers from the ServiceImports."""
     yield from _create_for_dns()
     protocols = ("TCP", "UDP")
-    yield _create_policy(DNS_SERVER, {"ports": [{"protocol": each, "port": EXPORTS_PORT} for each in protocols]})
+    yield _create_policy(EXPORTS_SERVER, {"ports": [{"protocol": each, "port": EXPORTS_PORT} for each in protocols]})
     corefile = COREFILE.format(zone=federation.zone, port=EXPORTS_PORT, ttl=EXPORTS_TTL_S)
-    files = create_object("ConfigMap", DNS_SERVER, data={"Corefile": corefile})
+    files = create_object("ConfigMap", EXPORTS_SERVER, data={"Corefile": corefile})
     yield files
     ports = [{"name": each.lower(), "protocol": each, "port": 53, "targetPort": EXPORTS_PORT} for each in protocols]
-    yield _create_service(DNS_SERVER, ports)
-    budget = {"maxUnavailable": 1, "selector": _select(DNS_SERVER), EVICTION_POLICY: "AlwaysAllow"}
-    yield create_object("PodDisruptionBudget", DNS_SERVER, spec=budget)
+    yield _create_service(EXPORTS_SERVER, ports)
+    budget = {"maxUnavailable": 1, "selector": _select(EXPORTS_SERVER), EVICTION_POLICY: "AlwaysAllow"}
+    yield create_object("PodDisruptionBudget", EXPORTS_SERVER, spec=budget)
     container = pod_specs.create_container(
         "dns",
         image=f"{federation.image_registry or mesh_images.DEFAULT}/{COREDNS}",
@@ -281,7 +275,7 @@ def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manife
     # The image's program has this file capability, and doesn't start without it.
     container["securityContext"]["capabilities"]["add"] = ["NET_BIND_SERVICE"]
     probe = datacenter_values.probe_values(federation, dc, "")
-    yield _create_deployment(probe, dc, container, name=DNS_SERVER, digest=create_digest(files), replicas=2)
+    yield _create_deployment(probe, dc, container, name=EXPORTS_SERVER, digest=create_digest(files), replicas=2)
 
 
 def _select(name: str) -> Manifest:

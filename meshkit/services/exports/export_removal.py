@@ -16,8 +16,9 @@ from meshkit.clusters.procedures import Step
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.protected_objects import CRD, is_managed
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.mesh_manifests import get_ref
 from meshkit.services.exports import export_objects, export_zones
-from meshkit.services.exports.export_objects import COMPONENT, get_ref
+from meshkit.services.exports.export_objects import COMPONENT
 from meshkit.services.exports.pod.export_reconciler import Condition, create_status
 from meshkit.services.expose import proxy_installation
 from meshkit.services.expose.pod.proxy_names import IMPORT_LABEL

@@ -22,9 +22,10 @@ from meshkit.clusters.pod_problems import get_unready_reason
 from meshkit.clusters.procedures import Step
 from meshkit.clusters.protected_objects import is_managed
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.mesh_manifests import get_ref
 from meshkit.mesh.federation.steps.settings_step import create_accessor
 from meshkit.services.exports.export_installation import MIN_VERSION, find_outdated
-from meshkit.services.exports.export_objects import create_object, get_ref
+from meshkit.services.exports.export_objects import create_object
 from meshkit.services.exports.export_removal import delete_objects
 from meshkit.services.expose.planning.exposure_objects import is_current
 from meshkit.services.expose.proxy_credentials import create_secret_data, derive_token

@@ -29,7 +29,7 @@ from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, reques
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import list_gateways
 from meshkit.diagnosis.trace.mesh.collect.consul_view_reader import NO_SERVICE, WAN_TIMEOUT_S
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import GATEWAYS, REPLICATION, Entries, PathEnd
-from meshkit.mesh.consul import envoy_admin
+from meshkit.mesh.consul import config_entries, envoy_admin
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.consul.consul_names import GATEWAY_CONTAINER_PORT
 
@@ -110,7 +110,7 @@ def find_routing_entry(subject: Subject) -> Conclusion | None:
     entries = side.consul.entries if side.consul else {}
     kinds = [
         kind
-        for kind in (path_settings.ROUTER, path_settings.SPLITTER, path_settings.RESOLVER)
+        for kind in (path_settings.ROUTER, path_settings.SPLITTER, config_entries.RESOLVER)
         if name in entries.get(kind, ())
     ]
     if not kinds:
@@ -188,7 +188,7 @@ def explain_sni(subject: Subject) -> Conclusion | None:
     if len({side.consul.trust_domain for side in evidence.sides if side.consul} - {""}) > 1:
         fix = "join both datacenters to the same primary datacenter: meshkit federate"
         return Conclusion("the datacenters have different trust domains", fix)
-    if view and view.entries.get(path_settings.SERVICE_DEFAULTS, {}).get(there.service, {}).get("ExternalSNI"):
+    if view and view.entries.get(config_entries.SERVICE_DEFAULTS, {}).get(there.service, {}).get("ExternalSNI"):
         entry = f"service-defaults {there.service}"
         return Conclusion(f"{entry} replaces the SNI", f"remove ExternalSNI from {entry}")
     source = subject.move(evidence.source, "source sidecar")

@@ -18,14 +18,11 @@ from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.mesh import request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.sidecar_evidence import ConsulView, Entries, Evidence, PathEnd
 from meshkit.mesh.consul import envoy_admin
-from meshkit.mesh.consul.config_entries import ANY, INTENTIONS
+from meshkit.mesh.consul.config_entries import ANY, INTENTIONS, PROXY_DEFAULTS, RESOLVER, SERVICE_DEFAULTS
 from meshkit.mesh.consul.envoy_admin import ROUTE_IDLE_TIMEOUT, ROUTE_TIMEOUT, Proxy
 
 Document = Mapping[str, Any]
-PROXY_DEFAULTS = "proxy-defaults"
 MESH = "mesh"
-SERVICE_DEFAULTS = "service-defaults"
-RESOLVER = "service-resolver"
 ROUTER = "service-router"
 SPLITTER = "service-splitter"
 KINDS = (PROXY_DEFAULTS, MESH, SERVICE_DEFAULTS, RESOLVER, ROUTER, SPLITTER, INTENTIONS)

@@ -221,7 +221,6 @@ MIN_UNANSWERED = 4
 HANDSHAKE_BLOCKED = frozenset({"timeout_tls", "reset", "closed"})
 """Results of a TLS handshake that can mean that a firewall blocks handshakes."""
 
-NO_RESPONSE = frozenset({"timeout_connect", "unreachable", "no_route", "prohibited"})
 
 BETWEEN_CLUSTERS = Causes[Evidence]("network")
 
@@ -243,7 +242,7 @@ def _get_both_directions(evidence: Evidence) -> tuple[Measurement, Measurement] 
 
 
 def _is_unanswered(found: Measurement) -> bool:
-    return found.failed == found.sent and found.reason in NO_RESPONSE
+    return found.failed == found.sent and found.reason in DROPPED
 
 
 def _get_port(side: PathEnd) -> dict[str, str]:
@@ -275,7 +274,7 @@ def _is_partly_unanswered(found: Measurement) -> bool:
     Random loss would affect all connections.
     """
     fewer = min(found.failed, found.sent - found.failed)
-    return found.failed >= MIN_UNANSWERED and found.resent * 8 < fewer and found.reason in NO_RESPONSE
+    return found.failed >= MIN_UNANSWERED and found.resent * 8 < fewer and found.reason in DROPPED
 
 
 def _directions(evidence: Evidence) -> Iterator[tuple[str, Measurement, str, str]]:

@@ -46,8 +46,8 @@ PEERS = "catalog of the destination's datacenter"
 OTHER_ENTRIES = "Consul resolvers, routers, splitters and mesh entry"
 ENTRIES = {
     config_entries.INTENTIONS: INTENTIONS,
-    path_settings.SERVICE_DEFAULTS: SERVICE_DEFAULTS,
-    path_settings.PROXY_DEFAULTS: PROXY_DEFAULTS,
+    config_entries.SERVICE_DEFAULTS: SERVICE_DEFAULTS,
+    config_entries.PROXY_DEFAULTS: PROXY_DEFAULTS,
 }
 
 NO_SERVICE = "meshkit-trace-no-service"
