@@ -28,8 +28,7 @@ from meshkit.mesh.federation.state_directory import State
 @pytest.fixture
 def three() -> FakeFederation:
     """Return three federated clusters."""
-    made = saved_federations.federate(FakeFederation(), "three")
-    return made
+    return saved_federations.federate(FakeFederation(), "three")
 
 
 def leave(
