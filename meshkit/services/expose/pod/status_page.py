@@ -7,14 +7,10 @@ derives its metrics from the same page with the same functions, so that metrics 
 On ``/hops``, a proxy reports its test connections to gateways and to other proxies, as a ``Series`` for each address.
 """
 
-from __future__ import annotations
-
+# Without the import of annotations, TypedDict can tell which keys are required.
 from typing import NotRequired, TypedDict
 
 from meshkit.services.expose.pod.proxy_names import DENIED, DRAINED, NO_HOST, NO_KEYS, NO_PODS, UNKNOWN, UNREACHABLE
-
-# Without the import of annotations, TypedDict can tell which keys are required.
-
 
 REASONS = {
     NO_PODS: "application_no_pods",
@@ -75,6 +71,16 @@ class Trust(TypedDict):
     roots: list[str]
     issuer: str
     """The active root, if the proxy's certificate is from its current signing key."""
+
+
+class Series(TypedDict):
+    """The test connections to one address."""
+
+    faults: dict[str, int]
+    times_s: list[float]
+    """How long each connection without a fault waited for its answer."""
+    rtt_s: float
+    """The shortest round trip that the kernel has measured, or 0."""
 
 
 class ProxyStatus(TypedDict):
@@ -156,16 +162,6 @@ RESET = "were reset or closed"
 SILENT = "opened, but got no answer"
 DAMAGED = "got a damaged answer"
 RESENT = "lost a packet"
-
-
-class Series(TypedDict):
-    """The test connections to one address."""
-
-    faults: dict[str, int]
-    times_s: list[float]
-    """How long each connection without a fault waited for its answer."""
-    rtt_s: float
-    """The shortest round trip that the kernel has measured, or 0."""
 
 
 class HopsPage(TypedDict):
