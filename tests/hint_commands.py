@@ -53,7 +53,7 @@ def _is_meshkit_command(words: list[str]) -> bool:
 def read_texts(path: Path) -> Iterator[tuple[int, str]]:
     """Yield the strings of a module with their line numbers, except docstrings.
 
-    In f-strings, replace constants, local variables and calls of ``kubectl()``. Other expressions become VALUE.
+    In f-strings, replace constants, local variables and the starts of commands. Other expressions become VALUE.
     """
     tree = ast.parse(path.read_text(encoding="utf-8"))
     name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
@@ -75,7 +75,7 @@ def _walk(node: ast.AST, names: dict[str, ast.expr]) -> Iterator[tuple[int, str]
             names |= {key.id: ast.Constant(_render(each, names)) for key, each in pairs if isinstance(key, ast.Name)}
 
 
-def _render(node: ast.expr, names: Mapping[str, ast.expr]) -> str:
+def _render(node: ast.expr, names: Mapping[str, ast.expr]) -> str:  # noqa: PLR0911 - one for each kind of node
     match node:
         case ast.Constant(value=str(text)):
             return text
@@ -85,6 +85,8 @@ def _render(node: ast.expr, names: Mapping[str, ast.expr]) -> str:
             return _render(value, names)
         case ast.Name(id=name) if name in names:
             return _render(names[name], {})
+        case ast.Call(func=ast.Name(id="format_helm")):
+            return f"helm --kube-context {QUOTED} -n {VALUE}"
         case ast.Call(func=ast.Name(id="kubectl"), args=arguments):
             return f"kubectl --context {QUOTED}" + (f" -n {QUOTED}" if len(arguments) > 1 else "")
     return QUOTED if ast.unparse(node).startswith(("shlex.", "quote(")) else VALUE

@@ -24,6 +24,7 @@ from meshkit.diagnosis.trace.engine.cause import PAGE_NAMES
 from test_docs import PAGES, SEPARATORS, parse
 
 PLACEHOLDERS = PAGE_NAMES | {"context": QUOTED}
+PARTS_OF_COMMANDS = {ROOT / "meshkit/base/process/invocation.py", ROOT / "meshkit/base/kubernetes.py"}
 WITHOUT_CLUSTER = re.compile(r"kubectl config |helm pull ")
 WITHOUT_NAMESPACE = re.compile(
     r" (-n|-A)\b|\b(nodes?|ns|namespaces?|storageclass(es)?|crds?|constraints"
@@ -34,7 +35,7 @@ WITHOUT_NAMESPACE = re.compile(
 
 
 def _read_all() -> Iterator[tuple[str, str]]:
-    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - {ROOT / "meshkit/base/process/invocation.py"}):
+    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - PARTS_OF_COMMANDS):
         yield from ((f"{path.relative_to(ROOT)}:{line}", text) for line, text in read_texts(path))
     with (ROOT / "meshkit/base/platforms/platforms.yaml").open(encoding="utf-8") as file:
         yield from (("platforms.yaml", event.value) for event in yaml.parse(file) if hasattr(event, "value"))

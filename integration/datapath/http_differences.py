@@ -1,6 +1,6 @@
 """List the HTTP/1 exchanges that the proxies change, with the parts that differ from a direct connection.
 
-Each name starts with the id of its row in the table of differences in docs/reference/exposures.md.
+docs/reference/exposures.md describes these differences for users.
 """
 
 from datapath.http_cases import CHUNKED, Exchange, list_headers

@@ -39,15 +39,15 @@ both_zones = pytest.mark.parametrize(
 class Lookups:
     """The lookups in eks, which fail until ``delay_s`` have passed on the virtual clock."""
 
-    def __init__(self, clock):
-        self._clock = clock
+    def __init__(self, world):
+        self._world = world
         self.times = []
         self.delay_s = 150
 
     def look_up(self, datacenter):
         if datacenter != "eks":
             return ""
-        self.times.append(self._clock.monotonic())
+        self.times.append(self._world.clock.monotonic())
         return "can't resolve the name" if self.waited_s < self.delay_s else ""
 
     @property
@@ -57,7 +57,7 @@ class Lookups:
 
 @pytest.fixture
 def lookups(world, monkeypatch):
-    found = Lookups(world.clock)
+    found = Lookups(world)
     monkeypatch.setattr(dns_forwarding, "find_failure", lambda _, dc: found.look_up(dc.name))
     monkeypatch.setattr(export_installation, "_call", lambda _, place, __: found.look_up(place.datacenter))
     return found

@@ -157,7 +157,7 @@ def test_change_through_old_primary_is_not_lost_silently(team):
 
 @pytest.mark.parametrize(
     ("module", "function"),
-    [(root_handover, "share_key"), (promotion_steps, "spread"), (server_roles, "_confirm_late_changes")],
+    [(root_handover, "share_key"), (promotion_steps, "_spread"), (server_roles, "_confirm_late_changes")],
 )
 def test_promotion_can_be_canceled_until_old_primary_restarts(team, module, function):
     team.stop_before(PROMOTE, module, function)

@@ -221,7 +221,7 @@ def parse_duration(text: str) -> float | None:
     return round(sum(float(number) * UNITS_S[unit] for number, unit in _DURATION.findall(text)), 6)
 
 
-SECRET_NAME = "probe-credentials"
+SECRET_NAME = "probe-credentials"  # noqa: S105 - the name of a Secret
 MAX_STEM = 200
 """The name of a key has at most 253 characters."""
 

@@ -129,7 +129,8 @@ def test_refusal_of_deployment_safeguards_has_hint(world: FakeFederation) -> Non
     assert raised.value.hint.endswith("--excluded-ns consul")
 
 
-def test_wait_continues_while_job_fills_quota(world: FakeFederation) -> None:
+def test_wait_continues_while_job_fills_quota(world, monkeypatch):
+    monkeypatch.setattr(pod_problems, "PENDING_S", 2 * SHOWN_S)
     cluster, metadata = world.clusters["aks"], {"name": "web", "namespace": "consul", "labels": {"app": "web"}}
     job = cluster.put({"kind": "Job", "metadata": metadata})
     event = {"reason": "FailedCreate", "message": "pods is forbidden: exceeded quota: cpu"}

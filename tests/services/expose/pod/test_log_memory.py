@@ -4,6 +4,7 @@ import gc
 import json
 import random
 import string
+import sys
 import tracemalloc
 from pathlib import Path
 
@@ -19,6 +20,9 @@ CALLS = 2000
 TABLE_SIZE = 20
 MAX_BYTES_PER_CALL = 8
 """The size of a pointer, which is the least that a leak could keep."""
+
+clear_caches = getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache
+"""Python's cache of attribute lookups keeps up to 4,096 temporary names, depending on their addresses."""
 
 
 def create_request(choices, socket):
@@ -68,6 +72,7 @@ def test_memory_stops_growing_once_the_tables_are_full(recorder, create_lines):
         list(reader.follow())
         assert recorder.take_results()[KEY].total() == CALLS
         gc.collect()
+        clear_caches()
         return tracemalloc.get_traced_memory()[0]
 
     tracemalloc.start()
