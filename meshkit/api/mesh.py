@@ -340,7 +340,7 @@ class Mesh:
     def schedule_probes(
         self, file: File = "", *, by: Literal["", "node", "zone"] = "", dry_run: bool = False
     ) -> Result:
-        """Replace the schedule with a probes.yaml (default: all layers every 10 s). ``by`` adds every node."""
+        """Replace the schedule with a probes.yaml (default: all layers every 20 s). ``by`` adds every node."""
         from meshkit.api import probe_schedules
 
         with self._attend() as caller:

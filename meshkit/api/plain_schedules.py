@@ -186,9 +186,9 @@ def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expe
         raise MeshkitError(text, hint=f"create a schedule: meshkit probe schedule {choice.options}")
     missing = {name: text for name in used if not used[name]} | {name: error.text for name, error in errors.items()}
     session = replace(session, clusters=tuple(each for each in session.clusters if each.name not in missing))
-    report = probe_verdicts.evaluate(scheduled_results.collect_results(session, "", since_s), conditions)
+    report = scheduled_results.collect_results(session, "", since_s)
     notes = (*report.notes, *installed_agents.describe_stale_addresses(session))
-    return replace(report, missing={**report.missing, **missing}, notes=notes)
+    return probe_verdicts.evaluate(replace(report, missing={**report.missing, **missing}, notes=notes), conditions)
 
 
 @contextmanager

@@ -29,7 +29,9 @@ def parse_conditions(texts: Sequence[str]) -> tuple[Condition, ...]:
 
 
 def evaluate(report: ProbeReport, conditions: Sequence[Condition]) -> ProbeReport:
-    """Return the report with a verdict for each condition and series."""
+    """Return the report with a verdict for each condition and series. Raise MeshkitError if there is no series."""
+    if conditions and report.succeeded and not report.summaries:
+        raise _create_empty_error("--expect")
     verdicts = (v for summary in report.summaries.values() for v in expectations.evaluate(summary, conditions))
     return replace(report, verdicts=(*report.verdicts, *verdicts))
 
@@ -55,5 +57,10 @@ def evaluate_objective(report: ProbeReport, percent: float | None) -> ProbeRepor
             Verdict(summary, f"availability>={percent:.10g}%", budget.is_met, observed, covers_failures=True)
         )
     if not budgets and not report.missing:
-        raise MeshkitError("--slo: found no results in this period", hint="use a longer --since, or create a schedule")
+        raise _create_empty_error("--slo")
     return replace(report, budgets=tuple(budgets), verdicts=(*report.verdicts, *verdicts))
+
+
+def _create_empty_error(option: str) -> MeshkitError:
+    hint = "use a longer --since, or create a schedule: meshkit probe schedule"
+    return MeshkitError(f"{option}: found no results in this period", hint=hint)

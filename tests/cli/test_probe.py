@@ -199,6 +199,14 @@ def test_results_are_evaluated_with_new_expectations(meshkit: Meshkit, probing: 
     assert "p50<1us not met" in result.err
 
 
+@pytest.mark.parametrize(("options", "code"), [((), 0), (("--expect", "p99<1s"), 1), (("--slo", "99"), 1)])
+def test_results_without_samples_meet_no_expectation(meshkit: Meshkit, probing: Probing, options, code) -> None:
+    probing.answer = replace(probing.answer, windows=(), verdicts=())
+    result = meshkit("probe", "results", *options)
+    assert result.code == code
+    assert ("found no results in this period" in result.err) == bool(options)
+
+
 PROBES = """\
 probes:
   - {name: clouds, layers: all, every: 10s, expect: "p99<120ms, loss<0.1%"}
@@ -259,6 +267,8 @@ WRONG: dict[str, tuple[str, str]] = {
     "two ends": ("run --count 3 --for 1m", "--count can't be combined with --for"),
     "an interval without a unit": ("matrix --interval 5", "--interval: invalid duration '5'"),
     "an expectation that is none": ("run --expect fast", "--expect: 'fast' is not an expectation"),
+    "a latency without a unit": ("run --expect p99<120", "--expect: p99 needs a time in us, ms or s"),
+    "a loss without a unit": ("run --expect loss<1", "--expect: loss needs a percentage"),
     "an expectation of results that is none": ("results --expect fast", "--expect: 'fast' is not an expectation"),
     "an unknown form": ("run --output yaml", "'yaml' is not one of"),
     "a file that can't be written": ("matrix --write /nowhere/x.html", "--write: can't write /nowhere/x.html"),

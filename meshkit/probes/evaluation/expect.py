@@ -51,7 +51,7 @@ NEEDED_UNITS = {
 }
 OPERATORS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _COMPARISON = re.compile(
-    r"(?P<name>[a-z0-9]+)\s*(?P<operator><=|>=|<|>)\s*(?P<limit>\d+(?:\.\d+)?)\s*(?P<unit>us|ms|s|h|d|%)", re.ASCII
+    r"(?P<name>[a-z0-9]+)\s*(?P<operator><=|>=|<|>)\s*(?P<limit>\d+(?:\.\d+)?)\s*(?P<unit>us|ms|s|h|d|%|)", re.ASCII
 )
 _RESOLVES = re.compile(r"resolves to (?P<answers>\S+(?: \S+)*)")
 
