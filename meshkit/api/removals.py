@@ -24,11 +24,12 @@ from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
-from meshkit.mesh.federation import federation_lock, runner, shared_state
+from meshkit.mesh.federation import backup_creation, federation_lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller, Confirm
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import federation_lookup
 from meshkit.mesh.federation.removal import datacenter_removal, leftovers, teardown
+from meshkit.report.formatting import count
 from meshkit.report.plan_output import describe_change
 from meshkit.services.exports import export_reader, export_removal
 from meshkit.services.expose import desired_exposures, proxy_installation, proxy_updates
@@ -55,7 +56,9 @@ def destroy(
         context.observe(Note("skipped clusters keep Consul, but this machine loses the CA key for its certificates"))
     names = tuple(dc.name for dc in removed)
     deletions = _list_deletions(context, removed)
-    changes = [Change("delete", f"{SECRETS} on this machine", why="can't be undone")] if shown else []
+    backups = _describe_backups(context)
+    local = [SECRETS, *backups] if shown else backups
+    changes = [Change("delete", f"{what} on this machine", why="can't be undone") for what in local]
     services = _plan_services(context, removed, dry_run=dry_run)
     result = Result(context.federation, (*create_plan(removed, deletions, changes), services), datacenters=names)
     if dry_run:
@@ -65,6 +68,7 @@ def destroy(
     question = f"remove federation {context.federation.name} with all its data from {places}?"
     holders = ", ".join([*names, *(["this machine"] if shown else [])])
     losses = [deletion_plans.describe_loss(holders, SECRETS)] if holders else []
+    losses += [deletion_plans.describe_loss("this machine", what) for what in backups]
     deletion_plans.approve(context, deletions, partial(confirm, question), losses=losses)
     with_lease = any(dc.primary for dc in removed) and teardown.has_primary(context, ())
     with (
@@ -73,6 +77,12 @@ def destroy(
     ):
         teardown.destroy_federation(locked, removed, _remove_proxies)
     return result
+
+
+def _describe_backups(context: Context) -> list[str]:
+    """Return the line of a plan for the automatic backups, or no line if there are none."""
+    stored = backup_creation.count_stored(context)
+    return [count(stored, "automatic backup")] if stored else []
 
 
 def leave(  # noqa: PLR0913 - the options of the command

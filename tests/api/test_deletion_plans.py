@@ -19,7 +19,7 @@ from meshkit.base.kubernetes import MANAGED
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import consul_connections, runner
-from meshkit.mesh.federation.backup_creation import create_backup
+from meshkit.mesh.federation.backup_creation import create_backup, store
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired.desired_state import DesiredState
 from meshkit.mesh.federation.install import mesh_releases
@@ -60,6 +60,17 @@ def test_destroy_names_data_before_it_asks(mesh: FakeFederation) -> None:
     ]
     with pytest.raises(MeshkitError, match="refusing to delete"):
         context.kube["aks"].delete(CLAIM)
+
+
+def test_destroy_names_automatic_backups(mesh: FakeFederation) -> None:
+    context = mesh.context()
+    for _ in range(2):
+        store(context, create_backup(context)[0])
+    planned = removals.destroy(context, (), refuse, dry_run=True)
+    assert "2 automatic backups on this machine" in [each.what for step in planned.steps for each in step.changes]
+    with pytest.raises(MeshkitError, match="canceled"):
+        removals.destroy(context, (), refuse)
+    assert "  this machine: 2 automatic backups (can't be undone)" in read_plan(mesh)
 
 
 def test_destroy_keeps_claim_that_appears_after_plan(mesh: FakeFederation) -> None:

@@ -114,6 +114,11 @@ def store(context: Context, backup: Backup) -> Path:
     return path
 
 
+def count_stored(context: Context) -> int:
+    """Return the number of automatic backups in the state directory."""
+    return len(list((context.state.path / BACKUPS).glob(f"*{SUFFIX}")))
+
+
 def _read_stored(path: Path) -> Backup:
     return read_backup(path, None, lambda: b"")
 
