@@ -137,6 +137,13 @@ def test_kill_at_any_write_loses_nothing(meshkit, run, world, monkeypatch):
     assert number > 30
 
 
+def test_change_without_name_of_exposure_hints_at_name(run):
+    run(f"{EXPOSE} --as orders")
+    change = "expose eks/shop/backend --allow-namespace consul"
+    assert run(change, code=2).endswith("change the existing one: --as orders\n")
+    run(f"{change} --as orders")
+
+
 def test_host_is_listed_as_untested_and_keeps_its_port(run):
     run("expose eks/shop/db --to aks --host db.example --port 1")
     assert "confirmation required" in run("expose eks/shop/db --port 2", 2)

@@ -8,7 +8,6 @@ federation, traces the Service's exposure, and joins both diagnoses. Other plain
 
 from __future__ import annotations
 
-import difflib
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
@@ -18,6 +17,7 @@ from itertools import product
 from meshkit.api.traces import recent_outages
 from meshkit.api.traces.trace_paths import ExposurePath, SidecarPath
 from meshkit.base import denials
+from meshkit.base.config.wording import find_closest
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
@@ -127,8 +127,8 @@ def _require_network(context: Context, evidence: Evidence, found: Diagnosis) -> 
 def _check_datacenter(federation: Federation, end: ServiceRef) -> None:
     known = [dc.name for dc in federation.datacenters]
     if end.datacenter not in known:
-        near = difflib.get_close_matches(end.datacenter, known, 1)
-        hint = f"use {near[0]}/{end.service}" if near else f"use one of these datacenters: {', '.join(known)}"
+        near = " or ".join(f"{name}/{end.service}" for name in find_closest(end.datacenter, known))
+        hint = f"use {near}" if near else f"use one of these datacenters: {', '.join(known)}"
         raise UsageError(f"federation {federation.name} has no datacenter {end.datacenter}", hint=hint)
 
 

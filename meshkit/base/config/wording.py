@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import difflib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from meshkit.base.redaction import shorten
 
 MAX_VALUE_LENGTH = 60
 """Maximum number of characters that an error quotes from an invalid value."""
+
+MIN_SIMILARITY = 0.6
+"""The ratio from which difflib's documentation calls two texts close matches."""
 
 
 def format_value(value: Any) -> str:
@@ -27,8 +30,15 @@ def format_value(value: Any) -> str:
 
 def describe_unknown(name: str, known: Sequence[str], what: str = "key") -> str:
     """Return a message for an unknown name, with the most similar known name or all known names."""
-    near = difflib.get_close_matches(name, known, n=1)
-    return f"unknown {what}, " + (f"did you mean {near[0]}?" if near else f"expected one of {', '.join(known)}")
+    near = " or ".join(find_closest(name, known))
+    return f"unknown {what}, " + (f"did you mean {near}?" if near else f"expected one of {', '.join(known)}")
+
+
+def find_closest(name: str, known: Iterable[str]) -> list[str]:
+    """Return the known names that are most similar to a name, or none if all are far from it."""
+    ratios = {each: difflib.SequenceMatcher(None, each, name).ratio() for each in known}
+    best = max((MIN_SIMILARITY, *ratios.values()))
+    return [each for each, ratio in ratios.items() if ratio == best]
 
 
 def format_names(names: Sequence[str], shown: int) -> str:

@@ -9,11 +9,11 @@ normal, and which settings fix the others.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
+from meshkit.base.config.wording import find_closest
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import get_labels
 from meshkit.base.model.exposure import PROXY_LABELS, Place
@@ -148,7 +148,7 @@ def find_datacenter(context: Context, name: str) -> Datacenter:
     """Return a datacenter by name, or raise UsageError with a suggestion."""
     found = {dc.name: dc for dc in context.federation.datacenters}
     if name not in found:
-        near = difflib.get_close_matches(name, found, 1)
-        hint = f"use {near[0]}" if near else f"use one of these datacenters: {', '.join(found)}"
+        near = " or ".join(find_closest(name, found))
+        hint = f"use {near}" if near else f"use one of these datacenters: {', '.join(found)}"
         raise UsageError(f"federation {context.federation.name} has no datacenter {name}", hint=hint)
     return found[name]

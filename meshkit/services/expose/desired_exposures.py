@@ -74,7 +74,7 @@ def add(
         jwt=_read_jwt(request.jwt) if request.jwt else old.jwt,
     )
     if not new.callers:
-        raise UsageError("expected the namespaces that call the Service", hint=f"add --to, as in: {EXAMPLE}")
+        raise UsageError("expected the namespaces that call the Service", hint=_suggest_callers(context, new))
     check_places(context, new, {*new.servers, *new.callers}, callers)
     gone = served_services.find_gone(context, old, new, names) if keeps_absent else ()
     names = [each for each in names if each not in gone]
@@ -91,6 +91,14 @@ def add(
     new = apply_options(new, request)
     others = (each for each in context.federation.exposures if each.name != new.name)
     return with_exposures(context, (*others, new)), new
+
+
+def _suggest_callers(context: Context, new: Exposure) -> str:
+    """Return the hint for an exposure without callers. The user may have meant another exposure of the Service."""
+    for each in context.federation.exposures:
+        if (each.namespace, each.service) == (new.namespace, new.service) and each.hostname != new.hostname:
+            return f"add --to for a new exposure, or change the existing one: --as {each.hostname}"
+    return f"add --to, as in: {EXAMPLE}"
 
 
 def find_named_places(context: Context, request: ExposeRequest, find_tagged: FindTagged) -> set[Place]:

@@ -77,7 +77,10 @@ def test_invalid_service_is_rejected(text):
         parse_arguments(text, "aks/backend").get_services()
 
 
-@pytest.mark.parametrize(("name", "hint"), [("ekss", "use eks/web"), ("gcp", "use one of these datacenters: aks, eks")])
+@pytest.mark.parametrize(
+    ("name", "hint"),
+    [("ekss", "use eks/web"), ("gks", "use aks/web or eks/web"), ("gcp", "use one of these datacenters: aks, eks")],
+)
 def test_unknown_datacenter_gets_suggestion(world, name, hint):
     with pytest.raises(UsageError, match=f"federation mesh has no datacenter {name}") as refused:
         federated_traces.resolve(world.context(), parse_arguments(f"{name}/web", "aks/backend"))

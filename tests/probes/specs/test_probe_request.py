@@ -45,6 +45,7 @@ def test_parse_destination(text: str, expected: ServiceLocation | Address) -> No
 @pytest.mark.parametrize(
     ("text", "words"),
     [
+        ("gks", "gks: unknown datacenter, did you mean aks or eks?"),
         ("ekz", "ekz: unknown datacenter, did you mean eks?"),
         ("local", "local can only be the source of a probe"),
         ("ekz/backend", "ekz/backend: unknown datacenter, did you mean eks?"),
