@@ -1,4 +1,9 @@
-"""Inspect, repair, roll back and delete the releases that ``meshkit deploy`` has installed."""
+"""Inspect, repair, roll back and delete the releases that ``meshkit deploy`` has installed.
+
+These operations need no app.yaml. Each one first searches the selected clusters for the records that ``deploy`` has
+stored there. An unreadable cluster causes only a note during that search. An operation that changes a release then
+compares the clusters that it has found with those that the records name.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Read all clusters repeatedly. Each cluster has its own threads, so that a slow cluster doesn't delay the others."""
+"""Read all clusters repeatedly, and store the results in the ``World`` that the page shows.
+
+Each cluster has its own threads, so that a slow cluster doesn't delay the others. A thread reads a list of parts, such
+as the agent's results or the cluster's state, each at its own interval. After failures, it waits longer.
+
+``ClusterWatcher`` reads the parts that need no federation. ``Watcher`` adds Consul and the traffic of exposures.
+"""
 
 from __future__ import annotations
 

@@ -179,9 +179,6 @@ def _create_platform(key: str, entry: dict[str, Any]) -> Platform:
     return Platform(key=key, markers=PlatformMarkers(server=server, contexts=contexts, **markers), **entry)
 
 
-# The default node labels for region and zone.
-
-
 @dataclass(frozen=True)
 class ClusterAttributes:
     """Attributes of a cluster and its kubeconfig entry, as far as known. ``login`` is the credential plugin."""

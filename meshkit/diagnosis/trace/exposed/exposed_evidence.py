@@ -1,4 +1,8 @@
-"""Define the data that a trace reads on the path to an exposed port. None means that the data could not be read."""
+"""Define the data that a trace reads on the path to an exposed port.
+
+``collect`` fills one ``ExposedEvidence`` with the proxies of both ends, the application's pods and the results of test
+requests. The detections in ``causes`` read only that record. None means that the data could not be read.
+"""
 
 from __future__ import annotations
 
