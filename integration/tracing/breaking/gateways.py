@@ -16,8 +16,9 @@ from tracing.world import World
 from meshkit.lab.lab_processes import wait_until
 
 PUBLIC_SERVICE = "meshkit-mesh-gateway"
-# While earlier tests stop gateways, Consul doubles the pause between its attempts to share addresses, up to 256 s.
-SHARED_S = 270.0
+# After earlier tests have stopped gateways, Consul's servers may not query each other for 5 minutes. Meanwhile, Consul
+# doubles the pause between its attempts to share addresses. The attempt after 254 s can fail, and the next is at 510 s.
+SHARED_S = 540.0
 
 
 @breakage("gateway_down", "destination gateway", words=("has 0 replicas",))
