@@ -209,3 +209,4 @@ def test_restore_of_older_backup_revokes_the_root_again(exposed):
     mesh.known, mesh._own = mesh.known[:1], mesh.known[0]  # the fake's snapshots lack the CA
     exposed.run(f"restore {exposed.folder}/old.backup --yes")
     assert (len(mesh.known), read_revoked_roots(exposed), list_due(exposed)) == (2, ["0"], [])
+    assert mesh_ca.RESTORED_AT in mesh.settings["Config"]

@@ -168,6 +168,7 @@ def _mark_revoked_root(context: Context, primary: Datacenter) -> None:
     if revoked.pop(root, None) is not None:
         due = {**read_secrets(context).due, mesh_ca.TASK: root}
         save_secrets_everywhere(context, lambda secrets: replace(secrets, due=due, revoked_roots=revoked))
+        mesh_ca.announce_roots(context)
 
 
 def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> None:

@@ -44,6 +44,9 @@ PRUNING = timedelta(hours=1)
 SIDECAR_SUFFIX = "-sidecar-proxy"
 SIDECAR_WINDOW = "by default, Consul's sidecars accept the old root for 6 more days"
 
+RESTORED_AT = "MeshkitRestoredAt"
+"""A setting that Consul stores, and otherwise ignores."""
+
 GIVEN = ("PrivateKey", "RootCert")
 """The settings with a key and a certificate that Consul has not created itself."""
 
@@ -87,6 +90,17 @@ def change_settings(consul: Consul, changes: Manifest, *, cross_signs: bool = Tr
     kept = {key: value for key, value in settings["Config"].items() if key not in GIVEN}
     # Consul stores the flag, so each change must set it.
     consul.write_mesh_ca_settings({**settings, "Config": kept | changes, "ForceWithoutCrossSigning": not cross_signs})
+
+
+def announce_roots(context: Context) -> None:
+    """Let the secondaries notice at once that a restore has brought back an older root CA.
+
+    Each watches the primary's roots with a query that waits for a higher index, for up to 10 minutes. A restore lowers
+    that index (``secondaryCARootWatch`` in ``agent/consul/leader_connect_ca.go``), and any changed setting raises it.
+    """
+    consul = context.consul(context.federation.primary.name)
+    if is_managed(consul.mesh_ca_settings()):
+        change_settings(consul, {RESTORED_AT: context.clock.now().isoformat()})
 
 
 def wait_for_root(context: Context, task: str = TASK) -> None:
