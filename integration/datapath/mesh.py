@@ -1,4 +1,4 @@
-"""Run the path of exposures on loopback: real agents and Envoys with meshkit's configuration, and two gateways.
+"""Run the path of exposures on loopback: real agents, relays and Envoys with meshkit's configuration, and two gateways.
 
     with Mesh(folder) as mesh:
         port = mesh.expose("web", "http", eks=8080)    # 127.0.0.1:port now leads to 127.0.0.1:8080
@@ -90,13 +90,15 @@ class Authority:
 
 
 class Pod:
-    """An agent and its Envoy. ``code`` is the folder with the package meshkit that the agent runs."""
+    """An agent, its relay and its Envoy. ``code`` is the folder with the package meshkit that the agent runs."""
 
     def __init__(self, folder, place, code, memory_bytes, *, tests_applications=False):
         self.folder = folder
         self.place = place
         self.ports = {name: reserve_port() for name in PORT_NAMES}
         self._environment = {"PYTHONPATH": str(code), MEMORY_VARIABLE: str(memory_bytes)}
+        self.has_relay = (code / "meshkit/services/expose/pod/relay").exists()
+        self.relay = None
         if tests_applications:
             self._environment["TESTS_APPLICATIONS"] = "true"
 
@@ -107,10 +109,15 @@ class Pod:
         environment = os.environ | self._environment
         with (
             (self.folder / "agent.log").open("w") as log,
+            (self.folder / "agent.out").open("w") as output,
             subprocess.Popen(
-                command, cwd=self.folder, env=environment, stdin=subprocess.PIPE, stderr=log, text=True
+                command, cwd=self.folder, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=log, text=True
             ) as self.agent,
+            ExitStack() as relay,
         ):
+            if self.has_relay:
+                self.start_relay()
+                relay.callback(self.kill_relay)
             wait_for((self.folder / "listeners.json").exists, "Envoy's first files")
             bootstrap = json.loads((self.folder / "bootstrap.json").read_text())
             with local_envoy.run(
@@ -121,6 +128,17 @@ class Pod:
                 program=toolchain.proxy_envoy(),
             ) as self.envoy:
                 yield self
+
+    def start_relay(self):
+        """Start the relay, as the kubelet does, also after a crash."""
+        program = "from meshkit.services.expose.pod.proxy_main import main; main()"
+        command = ["setpriv", "--pdeathsig=KILL", sys.executable, "-B", "-c", program, "relay"]
+        with (self.folder / "relay.log").open("a") as log:
+            self.relay = subprocess.Popen(command, cwd=self.folder, env=os.environ | self._environment, stderr=log)
+
+    def kill_relay(self):
+        self.relay.kill()
+        self.relay.wait()
 
     def _responds(self):
         with suppress(OSError):
@@ -142,11 +160,12 @@ class Pod:
         return {each["name"]: each["value"] for each in found if "name" in each}
 
     def read_log(self):
-        return "".join((self.folder / name).read_text() for name in ("envoy.log", "agent.log"))
+        return "".join(each.read_text() for each in sorted(self.folder.glob("*.log")))
 
     def has_applied(self, version):
         page = self.read()
         assert "rejected" not in (log := self.read_log()), log[-3000:]
+        assert '"event": "bug"' not in log, log[-3000:]
         return (
             page["rules"] == version
             and not page["unapplied"]
@@ -288,19 +307,6 @@ class Mesh(ExitStack):
 
         wait_for(has_states, f"the states {states} of {name}")
         self.apply()
-
-    def wait_for_handshakes(self, name):
-        """Wait until each client has its connection. Envoy gives the first finished one to the oldest client.
-
-        A server accepts before the handshake ends, so only this wait tells which socket belongs to a client.
-        """
-
-        def has_no_waiting_client():
-            gauges = self.caller.read_stats(f"{name}.*upstream_rq_pending_active")
-            assert gauges
-            return not any(gauges.values())
-
-        wait_until(has_no_waiting_client, WAIT_S, f"the handshakes of {name}", poll_s=0.005)
 
     def count(self, name, pod=None, datacenter="eks"):
         """Return the counters of an exposure that ``meshkit traffic`` reads from a pod (default: the caller)."""

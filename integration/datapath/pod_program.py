@@ -19,7 +19,7 @@ def load(name, released_name):
 
 
 names = load("proxy_names", "names")
-vars(names).update(json.loads(sys.argv[1]))
+vars(names).update(json.loads(sys.argv[1]), ANY_HOST="127.0.0.1")
 
 # These modules copy the ports.
 agent = load("proxy_agent", "agent")
@@ -51,8 +51,13 @@ def set_siblings(ports):
     pages.withdrawal.list_agents = lambda _: [("127.0.0.1", port) for port in ports]
 
 
+def set_mesh_ports(ports):
+    """Replace the addresses of the namespace's relays."""
+    import_module(f"{PACKAGE}.relay_control").list_siblings = lambda _: [("127.0.0.1", port) for port in ports]
+
+
 def main():
-    envoy_listeners.ANY = "127.0.0.1"
+    envoy_listeners.ANY = "127.0.0.1"  # in 0.4.0
     readers.watch = watch_nothing
     readers.ServiceReader = readers.ObjectChecker = agent.CacheUpdater = agent.EntranceTester = create_idle_task
     agent.self_tests.NameTester = create_idle_task
@@ -69,6 +74,8 @@ def main():
             fields["gateway_pods"] = tuple(map(tuple, fields["gateway_pods"]))
         if "siblings" in fields:
             set_siblings(fields.pop("siblings"))
+        if "mesh_ports" in fields:
+            set_mesh_ports(fields.pop("mesh_ports"))
         if "collector_cluster" in fields:
             import_module(f"{PACKAGE}.envoy_telemetry").CLUSTER_SETTINGS.update(fields.pop("collector_cluster"))
         server.agent.state.update_view(**fields)

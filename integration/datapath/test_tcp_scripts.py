@@ -26,21 +26,15 @@ def play_all(open_pair):
         return dict(zip(SEEDS, pool.map(play_one, SEEDS), strict=True))
 
 
-def play_both(mesh, server, port):
+def play_both(server, port):
     """Return the observations on direct connections, and those through a port of the mesh."""
-
-    def open_exposed():
-        ends = server.connect(port), server.accept()
-        mesh.wait_for_handshakes("scripts")
-        return ends
-
-    return play_all(lambda: (server.connect(server.port), server.accept())), play_all(open_exposed)
+    return tuple(play_all(lambda each=each: (server.connect(each), server.accept())) for each in (server.port, port))
 
 
 @pytest.fixture(scope="module")
 def observed(mesh):
     with Server() as server:
-        return play_both(mesh, server, mesh.expose("scripts", "tcp", eks=server.port))
+        return play_both(server, mesh.expose("scripts", "tcp", eks=server.port))
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -57,13 +51,11 @@ def test_counters_have_every_byte_and_no_error(mesh, observed):
     received, sent = (sum(each[end].size for each in observed[0].values()) for end in (0, 1))
     assert (counts["requests"], counts["received_bytes"], counts["sent_bytes"]) == (len(SEEDS), received, sent)
     assert (counts["errors"], counts["resets"]) == (0, 0)
-    assert mesh.server().read("/traffic")["cut"] == []
 
 
 @pytest.mark.long
 def test_member_of_headless_export_behaves_like_a_direct_connection(tmp_path):
     with ExportedMesh(tmp_path) as mesh, Server() as server:
-        direct, exposed = play_both(mesh, server, mesh.export_members("scripts", server.port, ["a"])["a"])
+        direct, exposed = play_both(server, mesh.export_members("scripts", server.port, ["a"])["a"])
         assert exposed == direct
         wait_for(lambda: not any(each.read()["open"] for each in mesh.pods.values()), "the end of all connections")
-        assert mesh.server().read("/traffic")["cut"] == []

@@ -150,7 +150,7 @@ def get_telemetry_config(settings: ProxySettings) -> dict[str, Any]:
 
 
 def get_resources(settings: ProxySettings, *, for_agent: bool) -> dict[str, dict[str, str]]:
-    """Return the resources of Envoy's container, or of the agent's containers."""
+    """Return the resources of the containers of Envoy and the relay, or of the agent's containers."""
     values = describe(add_defaults(settings))
     keys = {"cpu": "agentCpu", "memory": "agentMemory"} if for_agent else {"cpu": "cpu", "memory": "memory"}
     return {

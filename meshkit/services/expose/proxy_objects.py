@@ -1,8 +1,8 @@
 """Create the Kubernetes objects of a namespace's proxies.
 
-A proxy's pod has an Envoy and the agent, which share Envoy's files in memory. An init container writes the first files.
-The agent's program comes from a ConfigMap, so the pod needs no image of its own. Only the agent's container gets the
-token of the ServiceAccount.
+A proxy's pod has an Envoy, the relay and the agent, which share files and sockets in memory. An init container writes
+Envoy's first files. The Python program comes from a ConfigMap, so the pod needs no image of its own. Only the agent's
+container gets the token of the ServiceAccount.
 
 The pod template contains no exposure. The agent watches its configuration, so changed exposures restart no pod.
 """
@@ -48,6 +48,7 @@ from meshkit.services.expose.pod.proxy_names import (
     POD_LABELS,
     PROGRAM_MAP,
     PROXY,
+    RELAY_CONTAINER,
     RULES,
     SHARED_VARIABLE,
     UID_VARIABLE,
@@ -117,6 +118,8 @@ LIVENESS = {
 }
 """Restarts an Envoy that has been silent, or has refused all calls at its memory limit, for 2 minutes."""
 
+WAIT_FOR_DRAIN = {"preStop": {"httpGet": {"path": "/drained", "port": AGENT_PORT}}}
+
 OWN_KINDS = (
     "Deployment",
     "PodDisruptionBudget",
@@ -134,6 +137,7 @@ PROGRAM = Program(
     files=(
         RUNTIME,
         "meshkit/services/expose/pod/*.py",
+        "meshkit/services/expose/pod/relay/*.py",
         "meshkit/base/model/thresholds.py",
         "meshkit/base/protocols/header_fields.py",
         *GREETING_FILES,
@@ -290,9 +294,15 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
         command=["/usr/local/bin/envoy", "--config-path", "bootstrap.json", "--disable-hot-restart"],
         args=["--concurrency", str(applied.workers), *envoy_control.OPTIONS],
         resources=proxy_settings.get_resources(settings, for_agent=False),
-        ports=[{"name": NEW_PORT_NAME, "containerPort": MESH_PORT}],
         livenessProbe=LIVENESS,
-        lifecycle={"preStop": {"httpGet": {"path": "/drained", "port": AGENT_PORT}}},
+        lifecycle=WAIT_FOR_DRAIN,
+    )
+    yield create_python(
+        RELAY_CONTAINER,
+        args=["relay"],
+        resources=proxy_settings.get_resources(settings, for_agent=False),
+        ports=[{"name": NEW_PORT_NAME, "containerPort": MESH_PORT}],
+        lifecycle=WAIT_FOR_DRAIN,
     )
     yield create_python(
         CONTROL_CONTAINER,

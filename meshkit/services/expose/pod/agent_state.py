@@ -13,7 +13,6 @@ from typing import Any, TypedDict, Unpack
 
 from meshkit.base.pod.log import ProgramError
 from meshkit.services.expose.pod.cached_values import ConsulValues
-from meshkit.services.expose.pod.envoy_lines import Endings
 from meshkit.services.expose.pod.peer_routing import PeerReport, Routing, Routings
 from meshkit.services.expose.pod.proxy_names import CONTROLLER_EXPOSURES
 from meshkit.services.expose.pod.proxy_view import Address, Avoidance, Import, View
@@ -61,8 +60,7 @@ class Snapshot:
     has_started: bool = False
     is_ending: bool = False
     versions: Mapping[str, str] = field(default_factory=dict)
-    """The version of each of Envoy's files."""
-    endings: Endings = field(default_factory=Endings)
+    """The version of each of Envoy's files, and of the relay's."""
     limits_reached_at: Mapping[str, float] = field(default_factory=dict)
     outcomes: Mapping[str, Outcomes] = field(default_factory=dict)
     """The imports with recent failed or slow requests."""
@@ -71,7 +69,7 @@ class Snapshot:
     abandoned: Mapping[tuple[str, str], int] = field(default_factory=dict)
     """The requests that got no response, by port and serving datacenter. That of a served port is empty."""
     failed_connections: Mapping[str, int] = field(default_factory=dict)
-    """The number of Envoy's failed connections to the application, by export."""
+    """The number of failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
     entrance_tests: Sequence[Mapping[str, Series]] = ()
     stalls: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
@@ -79,7 +77,7 @@ class Snapshot:
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
     envoy_fault: str = ""
-    """Why Envoy serves no calls at all, or an empty string."""
+    """Why Envoy or the relay serves no calls at all, or an empty string."""
     withdrawn: str = ""
     """Why the proxy leaves the calls to its siblings, or an empty string."""
     cached: ConsulValues | None = None
@@ -122,7 +120,6 @@ class Observations(TypedDict, total=False):
     """The fields of ``Snapshot`` that don't affect Envoy's configuration. Each has only one task that replaces it."""
 
     versions: Mapping[str, str]
-    endings: Endings
     limits_reached_at: Mapping[str, float]
     outcomes: Mapping[str, Outcomes]
     failures: Mapping[str, Failures]

@@ -1,25 +1,25 @@
-"""Turn snapshots into Envoy's configuration. Only one thread does that, and it waits for nothing but Envoy."""
+"""Turn snapshots into the settings of Envoy and the relay. One thread does that, and waits only for these two."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
 
-from meshkit.services.expose.pod import envoy_control, peer_routing
+from meshkit.services.expose.pod import envoy_control, peer_routing, relay_control
 from meshkit.services.expose.pod.agent_state import Applied, SharedState, Snapshot
 from meshkit.services.expose.pod.detours import DetourPlanner
-from meshkit.services.expose.pod.envoy_affinity import HASHABLE_STRING
 from meshkit.services.expose.pod.peer_routing import SPARE_POLL_S, USED_POLL_S, PeerReport
-from meshkit.services.expose.pod.proxy_view import Detour, has_affinity
+from meshkit.services.expose.pod.proxy_view import Detour
 
 
 class Configurator:
-    """Decides on routes and detours, and writes Envoy's files. ``start_watcher`` gets each new peer's first report."""
+    """Decides on routes and detours, and writes the files. ``start_watcher`` gets each new peer's first report."""
 
     def __init__(self, state: SharedState, start_watcher: Callable[[str, PeerReport], None]) -> None:
         self._state = state
         self._start_watcher = start_watcher
         self._files = envoy_control.Files()
+        self._relay_files = relay_control.RelayFiles()
         self._has_unused_chains = False
         self._planners: dict[str, DetourPlanner] = {}
 
@@ -47,8 +47,8 @@ class Configurator:
     def _decide(self, snapshot: Snapshot) -> Applied:
         # The pods of other Services must not cause new files.
         view = replace(snapshot.view, slices=snapshot.view.list_used_slices(), detours=self._plan_detours(snapshot))
-        if any(map(has_affinity, view.exports)):
-            view = replace(view, can_hash_strings=envoy_control.has_extension(HASHABLE_STRING))
+        responsive = frozenset(identity for identity, report in snapshot.peers.items() if not report.problem)
+        view = replace(view, responsive_peers=responsive)
         routings = {
             port["key"]: peer_routing.decide(view, port, snapshot.get_reports(port), snapshot.applied.get_routing(port))
             for port in view.imports
@@ -66,6 +66,7 @@ class Configurator:
 
     def _write(self, applied: Applied) -> None:
         try:
+            self._relay_files.update(applied)  # first, because Envoy's clusters lead to its sockets
             self._files.update(applied.view, applied.routings)
         finally:  # Envoy also loads the files that precede a failure
-            self._state.record(versions=self._files.get_versions())
+            self._state.record(versions={**self._files.get_versions(), relay_control.RELAY: self._relay_files.version})

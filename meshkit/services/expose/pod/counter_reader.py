@@ -1,4 +1,4 @@
-"""Poll the counters of Envoy that show reached limits, failing requests and failed connections."""
+"""Poll the counters of Envoy and the relay that show reached limits, failing requests and failed connections."""
 
 from __future__ import annotations
 
@@ -6,16 +6,21 @@ import time
 from collections import Counter
 
 from meshkit.base.pod.log import RequestError
-from meshkit.services.expose.pod import detours, envoy_control, recent_outcomes, self_tests, traffic_counters
+from meshkit.services.expose.pod import (
+    detours,
+    envoy_control,
+    recent_outcomes,
+    relay_control,
+    self_tests,
+    traffic_counters,
+)
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.health_pages import describe_import
 from meshkit.services.expose.pod.proxy_names import READY, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Import
 from meshkit.services.expose.pod.request_recorder import Recorder
 
-PATTERN = (
-    f"{traffic_counters.REFUSAL_PATTERN}|{recent_outcomes.PATTERN}|{self_tests.PATTERN}|{detours.HANDSHAKE_PATTERN}"
-)
+PATTERN = f"{traffic_counters.REFUSAL_PATTERN}|{self_tests.PATTERN}|{detours.HANDSHAKE_PATTERN}"
 
 
 class CounterReader:
@@ -31,13 +36,16 @@ class CounterReader:
     def __call__(self) -> None:
         """Read the counters once."""
         try:
-            found = envoy_control.read_stats(PATTERN, "Counters")
+            found = Counter(envoy_control.read_stats(PATTERN, "Counters"))
         except RequestError:  # the status page reports an Envoy that doesn't respond
             return
+        relay = relay_control.read_counters()
+        found.update(relay["events"])
+        opened = {name: each["requests"] for name, each in relay["tallies"].items()}
         snapshot = self._state.get()
         ports = [(each, _list_used_datacenters(snapshot, each)) for each in snapshot.applied.view.imports]
         results = self._recorder.take_results()
-        self._outcomes.add(ports, results, found, time.monotonic())
+        self._outcomes.add(ports, results, opened, time.monotonic())
         self._state.record(
             limits_reached_at=self._refusals.add(found),
             outcomes=self._outcomes.summarize(),

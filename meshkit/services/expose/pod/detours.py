@@ -112,7 +112,7 @@ def _connect(pods: Collection[Address]) -> tuple[set[Address], set[Address]]:
     return accepted, refused
 
 
-HANDSHAKE_PATTERN = r"^cluster\.(to|peer)\..*\.upstream_cx_connect_fail$"
+HANDSHAKE_PATTERN = r"^cluster\.peer\..*\.upstream_cx_connect_fail$"
 
 MIN_FAILURES = 3
 MIN_GAP_S = 6.0
@@ -136,13 +136,13 @@ class HandshakeTracker:
     def add(
         self, view: View, reports: Mapping[str, PeerReport], counters: Mapping[str, int], now: float
     ) -> frozenset[str]:
-        """Add a reading of Envoy's counters, and return the unreliable peers."""
+        """Add a reading of the counters of Envoy and the relay, and return the unreliable peers."""
         latest = Counter(counters)
         increases = latest - self._counters
         self._counters = latest
-        for cluster, identity in _list_clusters(view).items():
+        for identity in view.peers:
             report = reports.get(identity, PeerReport())
-            if increases[f"cluster.{cluster}.upstream_cx_connect_fail"] and not report.problem:
+            if increases[f"cluster.peer.{identity}.upstream_cx_connect_fail"] and not report.problem:
                 count, last = self._series.get(identity, (0, -math.inf))
                 if now - last >= MIN_GAP_S:
                     self._series[identity] = (count + 1, now)
@@ -152,15 +152,6 @@ class HandshakeTracker:
             if now - last < MAX_GAP_S and identity in reports and _is_prompt(reports[identity])
         }
         return frozenset(identity for identity, (count, _) in self._series.items() if count >= MIN_FAILURES)
-
-
-def _list_clusters(view: View) -> dict[str, str]:
-    """Return the peer of each HTTP cluster. The handshake of a TCP port also fails if its application refuses."""
-    found = {f"peer.{identity}": identity for identity in view.peers}
-    for port in view.imports:
-        if port["protocol"] != "tcp":
-            found |= {f"to.{port['key']}.{name}": identity for name, identity in port["peers"].items()}
-    return found
 
 
 def _is_prompt(report: PeerReport) -> bool:

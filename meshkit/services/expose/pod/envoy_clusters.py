@@ -1,33 +1,32 @@
 """Create Envoy's clusters, whose names also label its counters.
 
-``to.NAME.PORT.DATACENTER`` leads to another proxy, ``app.NAME.PORT`` to the application, and ``peer.IDENTITY`` carries
-only the agent's requests. ``wire.NAME.PORT.DATACENTER`` carries the encrypted bytes of an HTTP port.
+``to.NAME.PORT.DATACENTER`` leads through the relay to another proxy, and ``app.NAME.PORT`` to the application.
+``peer.IDENTITY`` carries only the agent's requests. It has its own TLS connections, so that polls test handshakes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 
 from meshkit.services.expose.pod import envoy_telemetry
-from meshkit.services.expose.pod.envoy_http import PINGS, create_http2, create_upstream_options, get_http2
+from meshkit.services.expose.pod.envoy_http import create_http2, create_upstream_options, get_http2
 from meshkit.services.expose.pod.envoy_parts import (
     NO_LIMITS,
     SOCKET_OPTIONS,
     TLS,
-    USUAL_ATTEMPTS,
-    Attempts,
     create_cluster,
     create_extension,
+    create_pipe,
     create_tls,
-    list_alpn,
 )
-from meshkit.services.expose.pod.envoy_serving import create_application_cluster, find_inner_listeners
-from meshkit.services.expose.pod.proxy_names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, WIRE
-from meshkit.services.expose.pod.proxy_view import Address, Detour, Import, Json, View
+from meshkit.services.expose.pod.envoy_serving import create_application_cluster
+from meshkit.services.expose.pod.proxy_names import LOCAL_PORT, OVERFLOW_PORT, PATIENT
+from meshkit.services.expose.pod.proxy_view import Import, Json, View
+from meshkit.services.expose.pod.relay.relay_contract import get_import_socket
 
 RENEWAL_S = 15
 RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}
-"""After this time, new requests use a new connection, so that an old mesh gateway can end without failures."""
+"""After this time, new requests use a new connection, so that they spread over new proxies, and lanes become free."""
 
 POLL_RENEWAL = {"max_connection_duration": "60s"}
 """The same for the agent's polls of another datacenter, which notice in this way that new connections fail.
@@ -55,31 +54,8 @@ DISTANT_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "7s"}}
 STREAMS = 8
 """The streams in one HTTP/2 connection between proxies. A lost packet delays all of them."""
 
-OWN_POOLS = {"connection_pool_per_downstream_connection": True}
-"""In a shared pool, one failed attempt fails all waiting clients, and spare connections reach the application."""
-
 PARALLEL_ATTEMPTS = {"preconnect_policy": {"per_upstream_preconnect_ratio": 3}}
 """With one stream for each connection, this opens three connections for a request."""
-
-RESPONSIVE_ATTEMPTS = Attempts(10)
-"""While a peer responds, a failed handshake shows only that one of several gateways or proxies is bad."""
-
-SHORT_ATTEMPTS = Attempts(100, pause_s=0.1)
-"""With a lost node, as few as one of six attempts works. For HTTP, each failure ends the attempts of all waiting
-requests, so under load only the random pauses make the attempts last, for 5 s on average."""
-
-
-def get_calling_attempts(view: View, identities: Iterable[str], usual: Attempts = USUAL_ATTEMPTS) -> Attempts:
-    """Return how often a proxy tries to connect to one of these peers. Usually, a pod may have just ended."""
-    return SHORT_ATTEMPTS if any(view.get_detour(each).connect_timeout_s for each in identities) else usual
-
-
-def has_wire(view: View, port: Import, identity: str) -> bool:
-    """Return whether a port's connections to a peer pass a listener that can close them.
-
-    One serving datacenter needs that too, because its streams may still be open when a second one is added.
-    """
-    return port["protocol"] != "tcp" and not view.is_own(identity)
 
 
 def create_clusters(view: View) -> Iterator[Json]:
@@ -92,12 +68,10 @@ def create_clusters(view: View) -> Iterator[Json]:
         if port["overflow"]:
             cluster = create_cluster(f"overflow.{port['key']}", [("127.0.0.1", OVERFLOW_PORT)])
             yield cluster | create_upstream_options(get_http2(view, port), {"idle_timeout": "60s"})
-        for name in port["peers"]:
-            yield from _create_import_clusters(view, port, name)
+        if port["protocol"] != "tcp":
+            yield from (_create_import_cluster(view, port, name) for name in port["peers"])
     for export in view.exports:
         yield create_application_cluster(view, export)
-    for name, address in find_inner_listeners(view).items():
-        yield create_cluster(name, [address]) | OWN_POOLS
 
 
 def _create_peer_cluster(view: View, identity: str) -> Json:
@@ -115,9 +89,11 @@ def _create_peer_cluster(view: View, identity: str) -> Json:
     if detour.status_timeout_s:
         http2 |= {"max_concurrent_streams": 1}
         cluster |= PARALLEL_ATTEMPTS
-    own = Detour(gateways=detour.gateways, connect_timeout_s=detour.status_timeout_s)
+        cluster["connect_timeout"] = f"{detour.status_timeout_s}s"
+    if detour.gateways:
+        cluster["load_assignment"] = create_cluster(cluster["name"], detour.gateways)["load_assignment"]
     options = create_upstream_options(http2, RENEWAL if is_local else POLL_RENEWAL)
-    return _renew(_follow(cluster | options, own), detour.status_renewals)
+    return _renew(cluster | options, detour.status_renewals)
 
 
 def _create_patient_cluster(view: View, identity: str) -> Json:
@@ -126,35 +102,18 @@ def _create_patient_cluster(view: View, identity: str) -> Json:
     return _create_mesh_cluster(view, f"{PATIENT}.{identity}", identity) | options
 
 
-def _create_import_clusters(view: View, port: Import, datacenter: str) -> Iterator[Json]:
-    """Yield clusters that don't depend on health or weights."""
-    path = f"{port['key']}.{datacenter}"
-    identity = port["peers"][datacenter]
-    detour = view.get_detour(identity)
-    if port["protocol"] == "tcp":
-        cluster = _create_mesh_cluster(view, f"to.{path}", identity, list_alpn(port, view.config["identity"]))
-        yield _follow(cluster | _limit(view, port) | OWN_POOLS, detour)
-        return
+def _create_import_cluster(view: View, port: Import, datacenter: str) -> Json:
+    """Return a cluster that doesn't depend on health or weights. With ``max_connections``, requests would queue up."""
+    name = f"to.{port['key']}.{datacenter}"
+    host = {"endpoint": {"address": create_pipe(get_import_socket(port["key"], datacenter))}}
+    limits = dict.fromkeys(("max_requests", "max_pending_requests"), view.limits["connections"])
     http2 = get_http2(view, port)
-    if http2:
-        http2 = http2 | PINGS | {"max_concurrent_streams": STREAMS}
-    cluster = _create_mesh_cluster(view, f"to.{path}", identity) | _limit(view, port)
-    cluster = _renew(_follow(cluster | create_upstream_options(http2, RENEWAL), detour), detour.renewals)
-    if has_wire(view, port, identity):
-        wire = f"{WIRE}.{path}"
-        yield _follow(create_cluster(wire, _find_endpoints(view, identity)), detour)
-        cluster = _send_inside(cluster, wire)
-    yield cluster
-
-
-def _follow(cluster: Json, detour: Detour) -> Json:
-    """Return a cluster with the addresses and the timeout of a detour."""
-    changes: Json = {}
-    if detour.gateways:
-        changes["load_assignment"] = create_cluster(cluster["name"], detour.gateways)["load_assignment"]
-    if detour.connect_timeout_s:
-        changes["connect_timeout"] = f"{detour.connect_timeout_s}s"
-    return cluster | changes
+    cluster = {key: value for key, value in create_cluster(name, []).items() if key not in SOCKET_OPTIONS} | {
+        "load_assignment": {"cluster_name": name, "endpoints": [{"lb_endpoints": [host]}]},
+        "circuit_breakers": {"thresholds": [NO_LIMITS | limits]},
+        **create_upstream_options(http2 and http2 | {"max_concurrent_streams": STREAMS}, RENEWAL),
+    }
+    return _renew(cluster, view.get_detour(port["peers"][datacenter]).renewals)
 
 
 def _renew(cluster: Json, count: int) -> Json:
@@ -162,33 +121,11 @@ def _renew(cluster: Json, count: int) -> Json:
     return cluster | {"metadata": {"filter_metadata": {"meshkit": {"renewals": count}}}}
 
 
-def _send_inside(cluster: Json, listener: str) -> Json:
-    """Let a cluster connect to a listener within Envoy."""
-    host = {"endpoint": {"address": {"envoy_internal_address": {"server_listener_name": listener}}}}
-    assignment = {"cluster_name": cluster["name"], "endpoints": [{"lb_endpoints": [host]}]}
-    return {key: value for key, value in cluster.items() if key not in SOCKET_OPTIONS} | {"load_assignment": assignment}
-
-
-def _limit(view: View, port: Import) -> Json:
-    """Return limits that refuse further connections or requests. For HTTP, ``max_connections`` would queue them."""
-    name = "max_connections" if port["protocol"] == "tcp" else "max_requests"
-    limits = dict.fromkeys((name, "max_pending_requests"), view.limits["connections"])
-    return {"circuit_breakers": {"thresholds": [NO_LIMITS | limits]}}
-
-
-def _create_mesh_cluster(view: View, name: str, identity: str, alpn: Sequence[str] = ()) -> Json:
-    peer = view.peers[identity]
-    names = [{"exact": view.get_spiffe_id(identity, peer["datacenter"])}]
-    tls = create_tls(names, is_local=view.is_own(identity)) | {"alpn_protocols": alpn}
-    sni = view.get_server_name(identity, peer["datacenter"])
-    return create_cluster(name, _find_endpoints(view, identity)) | {
+def _create_mesh_cluster(view: View, name: str, identity: str) -> Json:
+    datacenter = view.peers[identity]["datacenter"]
+    is_own = view.is_own(identity)
+    tls = create_tls([{"exact": view.get_spiffe_id(identity, datacenter)}], is_local=is_own)
+    sni = view.get_server_name(identity, datacenter)
+    return create_cluster(name, [("127.0.0.1", LOCAL_PORT)] if is_own else view.find_peer(identity)) | {
         "transport_socket": create_extension("tls", f"{TLS}.UpstreamTlsContext", common_tls_context=tls, sni=sni)
     }
-
-
-def _find_endpoints(view: View, identity: str) -> list[Address]:
-    if view.is_own(identity):
-        return [("127.0.0.1", LOCAL_PORT)]
-    peer = view.peers[identity]
-    address = view.addresses.get(peer["host"])
-    return [(address, peer["port"])] if address else []

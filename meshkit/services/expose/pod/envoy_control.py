@@ -8,7 +8,6 @@ import os
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -17,7 +16,7 @@ from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_lines, envoy_telemetry, filter_chains
 from meshkit.services.expose.pod.envoy_clusters import create_clusters
 from meshkit.services.expose.pod.envoy_http import RUNTIME, create_jwt_filter
-from meshkit.services.expose.pod.envoy_listeners import create_alive_listener, create_listeners, list_lost_owners
+from meshkit.services.expose.pod.envoy_listeners import create_alive_listener, create_listeners, list_removed
 from meshkit.services.expose.pod.envoy_parts import TLS, create_address, create_extension, create_source, encode, typed
 from meshkit.services.expose.pod.envoy_routes import (
     create_destination_routes,
@@ -52,9 +51,6 @@ BOOTSTRAP = {
     "node": {"id": PROXY, "cluster": PROXY},
     "admin": {"address": create_address("127.0.0.1", ADMIN_PORT)},
     "dynamic_resources": {"cds_config": create_source("clusters"), "lds_config": create_source("listeners")},
-    "bootstrap_extensions": [
-        create_extension("internal", "bootstrap.internal_listener.v3.InternalListener", buffer_size_kb=64)
-    ],
     # Loading a file takes a multiple of its size for a moment. Envoy would never give that memory back.
     "memory_allocator_manager": {"bytes_to_release": 1 << 20, "memory_release_interval": "1s"},
     # The watchdogs only count stalls. By default, they wake up Envoy's threads 30 times a second.
@@ -110,9 +106,7 @@ class Files:
         self._write("overflow", [create_overflow_routes(view, routings)])
         self._write("source", [create_source_routes(view, routings)])
         self._write("destination", [create_destination_routes(view)])
-        self._write(
-            "listeners", self._chains.add_replaced(create_listeners(view, routings), list_lost_owners(routings))
-        )
+        self._write("listeners", self._chains.add_replaced(create_listeners(view), list_removed(view)))
 
     def wait_until_loaded(self) -> None:
         """Give Envoy time for the written files. Otherwise, it could read the next routes before their clusters."""
@@ -190,12 +184,6 @@ def request_admin(path: str, method: str = "GET", *, timeout_s: float = ADMIN_S)
     """Return a page of Envoy's admin interface. Raise RequestError if Envoy doesn't respond."""
     url = f"http://127.0.0.1:{ADMIN_PORT}{path}"
     return pod_http.request(url, method, timeout_s=timeout_s, limit=MAX_PAGE_BYTES).body
-
-
-@cache
-def has_extension(name: str) -> bool:
-    """Return whether this Envoy, which users can choose, has an extension. Raise the errors of ``request_admin``."""
-    return any(each["name"] == name for each in json.loads(request_admin("/server_info"))["node"]["extensions"])
 
 
 def read_stats(pattern: str, kind: str, *, with_unused: bool = False) -> Json:

@@ -9,22 +9,20 @@ from typing import Any
 from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_parts import (
-    ALPN_STATE,
     TYPES,
     create_extension,
     create_header,
     create_source,
-    create_state,
     typed,
 )
-from meshkit.services.expose.pod.proxy_names import ERROR_HEADER, SERVICE_HEADER
+from meshkit.services.expose.pod.proxy_names import ERROR_HEADER, RELAY_FAILURE, SERVICE_HEADER
 from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View
 
 MULTIPLEXED = ("http2", "grpc")
 """The protocols that use HTTP/2 between the proxies. With ``http``, each open request has a connection of its own."""
 
 PINGS = {"connection_keepalive": {"interval": "30s", "timeout": "60s"}}
-"""Without pings, the streams of a lost proxy would keep their connections to the application forever."""
+"""Pings for the connections that are on no lane. The streams of a lost proxy would otherwise stay open forever."""
 
 PREFIX = "x-meshkit-envoy"
 """Replaces ``x-envoy`` in the headers that steer Envoy, so that applications' ``x-envoy-*`` headers are only data."""
@@ -51,8 +49,6 @@ RUNTIME = {
                 "name": "http",
                 "static_layer": {
                     "envoy.reloadable_features.http_reject_path_with_fragment": False,
-                    # Envoy would pass a server's reset on, also without a tunnel, and drop the data that came before.
-                    "envoy.reloadable_features.propagate_upstream_rst_through_tunneled_tcp_proxy": False,
                     "envoy.reloadable_features.ssl_socket_report_connection_reset": False,
                     # Envoy would close a connection, with all its streams, after 250 calls that a client cancels early.
                     "overload.premature_reset_total_stream_count": MANY,
@@ -87,24 +83,9 @@ IGNORED_UPGRADES = [{"prefix": "TLS/"}, {"exact": "h2c", "ignore_case": True}]
 Only the first proxy may ignore them. The second one would read requests with any service header from a tunnel.
 """
 
-UPLOAD_ALPN = "mk-upload"
-"""The ALPN name of connections for large request bodies, to which an application may respond early.
-
-Envoy then closes the connection. If it did so at once, the reset would destroy the response in a gateway.
-"""
-
 LINGER = {"delayed_close_timeout": "3s"}
-"""Delays that reset. It also cuts a connection's last bytes if their reader pauses, so only uploads get it."""
+"""After an early response to an upload, Envoy closes the connection. Over TCP, a reset could destroy the response."""
 
-IS_NO_UPLOAD = (
-    "request.method in ['GET', 'HEAD', 'CONNECT'] || 'upgrade' in request.headers"
-    " || 'content-length' in request.headers && request.size < 8192"
-)
-UPLOAD_MARKER = create_extension(
-    "upload",
-    "filters.http.set_filter_state.v3.Config",
-    on_request_headers=[create_state(ALPN_STATE, f"%CEL({IS_NO_UPLOAD} ? '' : '{UPLOAD_ALPN}')%", skip_if_empty=True)],
-)
 REMOVE_OWN = {"remove_on_match": {"key_matcher": {"prefix": f"{PREFIX}-"}}}
 ALWAYS = {"status_code_filter": {"comparison": {"op": "GE", "value": {"default_value": 0, "runtime_key": "unused"}}}}
 OUTGROWN = {"status_code_filter": {"comparison": {"op": "EQ", "value": {"default_value": 507, "runtime_key": "none"}}}}
@@ -113,6 +94,7 @@ OUTGROWN = {"status_code_filter": {"comparison": {"op": "EQ", "value": {"default
 BROKEN = {"response_flag_filter": {"flags": ["UC", "UR", "LR", "UPE"]}}
 """The failures after which the application may have run a request, so that it must not overflow."""
 
+UPGRADES = [{"upgrade_type": "websocket"}, {"upgrade_type": "CONNECT"}]
 GRPC_STATS = create_extension("grpc", "filters.http.grpc_stats.v3.FilterConfig")
 ROUTER = create_extension("router", "filters.http.router.v3.Router", suppress_envoy_headers=True)
 MANAGER = "filters.network.http_connection_manager.v3.HttpConnectionManager"
@@ -169,7 +151,7 @@ def create_entrance(view: View, port: Import) -> Json:
     return _create_manager(
         view,
         "source",
-        [CLOSER, *{"http": [UPLOAD_MARKER], "grpc": [GRPC_STATS]}.get(port["protocol"], [])],
+        [CLOSER, GRPC_STATS] if port["protocol"] == "grpc" else [CLOSER],
         [REMOVE_OWN, marker],
         http_protocol_options=HTTP1 | old_clients | {"ignore_http_11_upgrade": IGNORED_UPGRADES},
         common_http_protocol_options=MAX_HEADERS | {"idle_timeout": "0s"},
@@ -180,23 +162,23 @@ def create_entrance(view: View, port: Import) -> Json:
     )
 
 
-def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
-    """Return the filter for other proxies' requests. Uploads arrive with ``UPLOAD_ALPN``."""
+def create_exit(view: View, *, is_for_lanes: bool) -> Json:
+    """Return the filter for other proxies' requests. On lanes, the relay has verified the caller."""
     deny_all = create_extension("rbac", "filters.http.rbac.v3.RBAC", rules={})
     filters = [deny_all, JWT_FILTER, HTTP_RECEIVER, GRPC_STATS]
     copies = [{"append": create_header(HASH_HEADER, f"%REQ({CLIENT_HEADER})%")}]
     if envoy_telemetry.has_record(view):
         filters.insert(0, envoy_telemetry.ID_RECEIVER)
         copies += envoy_telemetry.COPY_ID
-    logs = envoy_telemetry.create_routes_access_log(envoy_telemetry.SERVING)
+    caller = envoy_telemetry.LABELED_CALLER if is_for_lanes else envoy_telemetry.TLS_CALLER
+    logs = envoy_telemetry.create_routes_access_log(envoy_telemetry.SERVING, caller.datacenter)
     return _create_manager(
         view,
         "destination",
         filters,
         [*copies, REMOVE_OWN],
-        http2_protocol_options=create_http2(view.limits["window_bytes"]) | PINGS,
-        **(LINGER if is_for_uploads else {}),
-        **_add_record(view, logs, envoy_telemetry.create_exit_record()),
+        http2_protocol_options=create_http2(view.limits["window_bytes"]) | ({} if is_for_lanes else PINGS),
+        **_add_record(view, logs, envoy_telemetry.create_exit_record(caller)),
     )
 
 
@@ -205,8 +187,36 @@ def create_loopback(view: View, routes: str) -> Json:
     rds = {"route_config_name": routes, "config_source": create_source(routes)}
     more: Json = {}
     if routes == "overflow":
-        more = LINGER | envoy_telemetry.create_routes_access_log(envoy_telemetry.CALLING)
-    return _create_manager(view, "source", [UPLOAD_MARKER, GRPC_STATS], [], stat_prefix=routes, rds=rds, **more)
+        more = LINGER | envoy_telemetry.create_routes_access_log(
+            envoy_telemetry.CALLING, envoy_telemetry.SERVING_DATACENTER
+        )
+    return _create_manager(view, "source", [GRPC_STATS], [], stat_prefix=routes, rds=rds, **more)
+
+
+def create_refuser(view: View) -> Json:
+    """Return the filter that answers the first request of each connection with the relay's reason."""
+    response = {
+        "status": HTTPStatus.SERVICE_UNAVAILABLE,
+        "body": {"inline_string": "no connection to the serving proxy\n"},
+    }
+    matches: list[Json] = [{"prefix": ""}, {"connect_matcher": {}}]
+    routes = [{"match": match, "direct_response": response} for match in matches]
+    reason = create_header(ERROR_HEADER, f"source {RELAY_FAILURE}{envoy_telemetry.LABEL}")
+    return create_extension(
+        "http",
+        MANAGER,
+        stat_prefix="refusals",
+        route_config={"virtual_hosts": [{"name": "refusals", "domains": ["*"], "routes": routes}]},
+        early_header_mutation_extensions=[_create_header_keeper([])],
+        http_filters=[ROUTER],
+        upgrade_configs=UPGRADES,
+        common_http_protocol_options=MAX_HEADERS | {"max_requests_per_connection": 1},
+        max_request_headers_kb=MAX_HEADERS_KIB,
+        http_protocol_options=HTTP1,
+        http2_protocol_options=create_http2(view.limits["window_bytes"]),
+        server_header_transformation="PASS_THROUGH",
+        local_reply_config={"mappers": [{"filter": ALWAYS, "headers_to_add": [reason]}]},
+    )
 
 
 def create_alive_responder() -> Json:
@@ -228,7 +238,7 @@ def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: S
         "rds": {"route_config_name": side, "config_source": create_source(side)},
         "early_header_mutation_extensions": [_create_header_keeper(mutations)],
         "http_filters": [*filters, _create_header_restorer(), ROUTER],
-        "upgrade_configs": [{"upgrade_type": "websocket"}, {"upgrade_type": "CONNECT"}],
+        "upgrade_configs": UPGRADES,
         "common_http_protocol_options": MAX_HEADERS,
         "max_request_headers_kb": MAX_HEADERS_KIB,
         "http_protocol_options": HTTP1,

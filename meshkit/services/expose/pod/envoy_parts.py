@@ -1,4 +1,4 @@
-"""Create the parts that several of Envoy's resources share: extensions, TLS, ALPN names and plain clusters.
+"""Create the parts that several of Envoy's resources share: extensions, TLS and plain clusters.
 
 Resources are the JSON form of Envoy's v3 API. The buffers are small, because each paused reader fills them. A plain
 cluster has no limits, so that only the limits of the user's settings refuse work.
@@ -6,38 +6,30 @@ cluster has no limits, so that only the limits of the user's settings refuse wor
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.services.expose.pod.proxy_view import Address, Import, Json, get_member_group
+from meshkit.services.expose.pod.proxy_view import Address, Json
+from meshkit.services.expose.pod.relay.relay_contract import (
+    KEEPALIVE_IDLE_S,
+    KEEPALIVE_INTERVAL_S,
+    KEEPALIVE_PROBES,
+    RECEIVE_BYTES,
+    UNSENT_BYTES,
+)
 
 TYPES = "type.googleapis.com/envoy."
 TLS = "transport_sockets.tls.v3"
 BUFFER = {"per_connection_buffer_limit_bytes": 64 << 10}
 """With Envoy's default of 1 MiB, 300 paused downloads take over 400 MiB."""
 
-UNSENT_LIMIT = {"level": 6, "name": 25, "int_value": 128 << 10}
-RECEIVE_BUFFER = {"level": 1, "name": 8, "int_value": 192 << 10}
-"""Linux's TCP_NOTSENT_LOWAT and SO_RCVBUF. Otherwise, each paused reader takes megabytes of the pod's kernel memory.
-
-The buffer is enough for the short round trips within a cluster. Only the gateways' sockets cross the long link.
-"""
-
-KEEPALIVE_IDLE_S = 60
-KEEPALIVE_INTERVAL_S = 15
-KEEPALIVE_PROBES = 4
-"""With these values for TCP keepalive, the connections of a lost node end after 2 minutes."""
+UNSENT_LIMIT = {"level": 6, "name": 25, "int_value": UNSENT_BYTES}
+RECEIVE_BUFFER = {"level": 1, "name": 8, "int_value": RECEIVE_BYTES}
+"""Linux's TCP_NOTSENT_LOWAT and SO_RCVBUF."""
 
 UNLIMITED = 1_000_000
-
-ALPN_STATE = "envoy.network.application_protocols"
-"""The filter state that replaces a cluster's ALPN names."""
-
-ANY_TCP_PORT = "mk"
-"""The ALPN name that follows a port's own name, so that a proxy without that port closes the connection."""
 
 
 def encode(resources: Sequence[Any]) -> str:
@@ -58,6 +50,11 @@ def create_extension(name: str, kind: str, /, **fields: Any) -> Json:
 def create_address(host: str, port: int) -> Json:
     """Return a TCP address."""
     return {"socket_address": {"address": host, "port_value": port}}
+
+
+def create_pipe(path: str) -> Json:
+    """Return the address of a Unix socket in Envoy's working directory."""
+    return {"pipe": {"path": path}}
 
 
 def create_header(name: str, value: str) -> Json:
@@ -94,17 +91,6 @@ def create_tls(peers: Sequence[Json], *, is_local: bool = False) -> Json:
             "validation_context_sds_secret_config": {"name": "roots", "sds_config": create_source("roots")},
         },
     }
-
-
-def get_alpn(*words: str) -> str:
-    """Return the ALPN name for a TCP port and its caller, or for a group. It is a hash, as ALPN isn't encrypted."""
-    return f"{ANY_TCP_PORT}/{hashlib.sha256(' '.join(words).encode()).hexdigest()[:24]}"
-
-
-def list_alpn(port: Import, caller: str) -> list[str]:
-    """Return the ALPN names that a calling proxy offers for a TCP port."""
-    names = [get_alpn(port["key"], caller), ANY_TCP_PORT]
-    return [get_alpn(group), *names] if (group := get_member_group(port)) else names
 
 
 NO_LIMITS = dict.fromkeys(("max_connections", "max_pending_requests", "max_requests", "max_retries"), UNLIMITED)

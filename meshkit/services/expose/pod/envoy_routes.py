@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HASH_POLICY, USE_HTTP_RECEIVER
-from meshkit.services.expose.pod.envoy_clusters import RESPONSIVE_ATTEMPTS, SHORT_ATTEMPTS, get_calling_attempts
 from meshkit.services.expose.pod.envoy_http import CLIENT_HEADER, CLOSE, KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.services.expose.pod.envoy_parts import TYPES, USUAL_ATTEMPTS, Attempts, create_header, typed
 from meshkit.services.expose.pod.envoy_serving import get_serving_attempts
@@ -26,6 +25,7 @@ from meshkit.services.expose.pod.proxy_names import (
     UNTESTED,
 )
 from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View, has_affinity
+from meshkit.services.expose.pod.relay.relay_contract import get_permit
 
 ATTEMPT_HEADER = f"{PREFIX}-attempt-count"
 FAIL_HEADER = f"{PREFIX}-immediate-health-check-fail"
@@ -36,8 +36,15 @@ OVERFLOW_BODY_BYTES = 1 << 20
 
 CLIENT = create_header(CLIENT_HEADER, "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%")
 
+REQUEST_ATTEMPTS = Attempts(10)
+"""The relay makes its own attempts. These are for a stream that another proxy has refused, and a restarting relay."""
+
 POLL_ATTEMPTS = Attempts(4)
 """One bad gateway or proxy among several must not make a peer count as unreachable."""
+
+SHORT_ATTEMPTS = Attempts(100, pause_s=0.1)
+"""With a lost node, as few as one of six attempts works. Each failure ends the attempts of all waiting requests, so
+only the random pauses make the attempts last, for 5 s on average."""
 
 RETRY_ON = "connect-failure,refused-stream,reset-before-request"
 """Retry only requests that the application has certainly not received."""
@@ -61,8 +68,7 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
     routes = []
     for port in (each for each in view.imports if each["overflow"]):
         key = port["key"]
-        attempts = _get_request_attempts(view, routings[key], port["peers"].values())
-        forward = partial(_forward, f"to.{key}", attempts=attempts)
+        forward = partial(_forward, f"to.{key}", attempts=REQUEST_ATTEMPTS)
         mark = envoy_telemetry.mark_route(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
@@ -122,7 +128,7 @@ def _create_upgrade_refusals() -> list[Json]:
 
 def _create_export_routes(view: View, export: Export) -> list[Json]:
     key = export["key"]
-    guards = _allow(view, export["callers"])
+    guards = _allow(view, export["callers"], key)
     forward: Json = {"route": _create_action(get_serving_attempts(export)) | {"cluster": f"app.{key}"}}
     if has_affinity(export):
         forward["route"] |= HASH_POLICY
@@ -150,17 +156,18 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
 
 def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Json]:
     key = port["key"]
-    attempts = _get_request_attempts(view, routing, (port["peers"][name] for name in routing.weights))
     if port["protocol"] == "tcp":
         # This route serves the agent's test, because only a tunnel reports why a connection fails.
         peers = {port["peers"][name]: weight for name, weight in routing.weights.items()}
+        has_loss = any(view.get_detour(each).connect_timeout_s for each in peers)
+        attempts = SHORT_ATTEMPTS if has_loss else USUAL_ATTEMPTS
         return [{"match": _match_connect(key), **_forward("peer", peers, attempts)}]
 
     headers = [CLIENT] if has_affinity(port) else []
     if envoy_telemetry.has_record(view):
         headers.append(envoy_telemetry.create_id(view, port))
     client = {"request_headers_to_add": headers}
-    forward = _forward(f"to.{key}", routing.weights, attempts) | client
+    forward = _forward(f"to.{key}", routing.weights, REQUEST_ATTEMPTS) | client
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
     if not routing.spares:
         return routes
@@ -174,10 +181,6 @@ def _create_last_route() -> Json:
     """Return the route for connections that have outlived their port. Their clients must connect again."""
     refusal = _respond(HTTPStatus.NOT_FOUND, "this port is no longer exposed over HTTP\n")
     return {"match": {"prefix": "/"}, "typed_per_filter_config": CLOSE, **refusal}
-
-
-def _get_request_attempts(view: View, routing: Routing, identities: Iterable[str]) -> Attempts:
-    return get_calling_attempts(view, identities, RESPONSIVE_ATTEMPTS if routing.is_responsive else USUAL_ATTEMPTS)
 
 
 def _forward(prefix: str, weights: Mapping[str, int], attempts: Attempts) -> Json:
@@ -257,9 +260,11 @@ def _respond(status: int, text: str = "") -> Json:
     return {"direct_response": response}
 
 
-def _allow(view: View, callers: Mapping[str, str]) -> Json:
-    """Return a route's settings that admit these callers, unless an intention denies them."""
+def _allow(view: View, callers: Mapping[str, str], key: str = "") -> Json:
+    """Return a route's settings that admit these callers, unless an intention denies them. Lanes need a key."""
     names = [view.get_spiffe_id(name, datacenter) for name, datacenter in callers.items() if view.is_allowed(name)]
-    principals = [{"authenticated": {"principal_name": {"exact": name}}} for name in names]
+    principals: list[Json] = [{"authenticated": {"principal_name": {"exact": name}}} for name in names]
+    permits = ({"exact": get_permit(name, key)} for name in names if key)
+    principals += ({"filter_state": {"key": envoy_telemetry.LABEL_STATE, "string_match": each}} for each in permits)
     policies = {"callers": {"permissions": [{"any": True}], "principals": principals}} if names else {}
     return {"rbac": typed("filters.http.rbac.v3.RBACPerRoute", rbac={"rules": {"policies": policies}})}

@@ -1,48 +1,32 @@
 """Create the serving side of Envoy: the chains for other proxies' connections, and the clusters of applications.
 
-All connections arrive at one port. Their ALPN names select the chain of a TCP port and its caller, whose handshake
-checks the caller's certificate. All other connections carry HTTP, and routes check their callers. The cluster
-``app.NAME.PORT`` then chooses a pod. It skips pods that accept no connections, and those that the agent avoids.
-
-The pods of a headless ServiceExport come and go with each rollout. So each such Service has its own listener on
-loopback, and the listener of all Services only passes the encrypted bytes on. A listener within Envoy can lose the end
-of a stream if the last bytes fill its small buffer.
+Requests arrive from the relay, which has verified the caller. The agents' polls and tests have TLS connections of
+their own, whose encrypted bytes the relay passes on. Routes check the callers of both. The cluster ``app.NAME.PORT``
+then chooses a pod. It skips pods that accept no connections, and those that the agent avoids.
 """
 
 from __future__ import annotations
 
-import zlib
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv4Network
+from collections.abc import Mapping, Sequence
 
-from meshkit.services.expose.pod import envoy_affinity, envoy_http, envoy_lines, envoy_telemetry
+from meshkit.services.expose.pod import envoy_affinity, envoy_http
 from meshkit.services.expose.pod.envoy_http import create_upstream_options, get_http2
 from meshkit.services.expose.pod.envoy_parts import (
-    ANY_TCP_PORT,
     TLS,
     USUAL_ATTEMPTS,
     Attempts,
     create_cluster,
     create_extension,
     create_hosts,
+    create_state,
     create_tls,
-    get_alpn,
 )
-from meshkit.services.expose.pod.filter_chains import CLOSED, Choice, choose_by_alpn, create_chain, create_tcp_proxy
-from meshkit.services.expose.pod.proxy_names import LOCAL_PORT
-from meshkit.services.expose.pod.proxy_view import (
-    Address,
-    Avoidance,
-    Export,
-    Json,
-    View,
-    get_member_group,
-    has_affinity,
-)
+from meshkit.services.expose.pod.envoy_telemetry import DATACENTER_OF, DATACENTER_STATE, GATEWAY_STATE, LABEL_STATE
+from meshkit.services.expose.pod.filter_chains import create_chain
+from meshkit.services.expose.pod.proxy_view import Address, Avoidance, Export, Json, View, has_affinity
+from meshkit.services.expose.pod.relay.relay_contract import LABEL_TYPE
 
 POD_ATTEMPTS = Attempts(8)
-"""The number doesn't depend on the pods, because it is part of the listener of all Services."""
 
 PATIENT: Json = {"connect_timeout": "1.25s"}
 """Each attempt outlasts Linux's first repetition of a SYN, and all of them take as long as those for a host."""
@@ -99,10 +83,8 @@ def create_application_cluster(view: View, export: Export) -> Json:
 
 
 def _create_pod_cluster(view: View, export: Export, name: str) -> Json:
-    # Like kube-proxy, use terminating pods while no pod is ready.
-    pods = view.find_endpoints(export) or view.find_endpoints(export, "serving")
-    skips_pods = view.has_several_nodes(export) if export.get("keeps_failing_pods") else len(pods) > 1
-    cluster = create_cluster(name, pods) | (AVOID_LOST_PODS if skips_pods else PATIENT)
+    pods = view.find_pods(export)
+    cluster = create_cluster(name, pods) | (AVOID_LOST_PODS if view.can_skip_pods(export) else PATIENT)
     if has_affinity(export):
         cluster |= envoy_affinity.create_ring(len(pods))
     if can_compare_pods(view, export):
@@ -123,96 +105,53 @@ def _choose_pods(pods: Sequence[Address], avoided: Mapping[Address, Avoidance]) 
     }
 
 
-MESH = "mesh"
-LOCAL = "local"
-"""The listeners for other proxies, and for the proxy itself. The second one admits only the proxy's own identity."""
-
-INNER_HOSTS = IPv4Network("127.128.0.0/10")
-
-
-def find_inner_listeners(view: View) -> dict[str, Address]:
-    """Return the addresses of the listeners for members, by name. A hash keeps them stable while others come and go."""
-    groups = sorted(set(filter(None, map(get_member_group, view.exports))))
-    names: dict[int, str] = {}
-    for name in (f"{outer}.{group}" for outer in _list_outer_listeners(view) for group in groups):
-        number = zlib.crc32(name.encode()) % INNER_HOSTS.num_addresses
-        while number in names:
-            number = (number + 1) % INNER_HOSTS.num_addresses
-        names[number] = name
-    return {name: (str(INNER_HOSTS[number]), LOCAL_PORT) for number, name in names.items()}
-
-
-def create_choices(view: View) -> Iterator[tuple[str, Choice]]:
-    """Yield the name and the chains of each serving listener, the inner ones first."""
-    groups = defaultdict(list)
-    for each in view.exports:
-        if each["protocol"] == "tcp":
-            groups[get_member_group(each)].append(each)
-    ports = groups.pop("", [])
-    for outer in _list_outer_listeners(view):
-        for group, exports in groups.items():
-            yield f"{outer}.{group}", _create_member_choice(view, outer, group, exports)
-        yield outer, _create_outer_choice(view, outer, ports, list(groups))
+HEADER_READER = create_extension(
+    "header",
+    "filters.listener.proxy_protocol.v3.ProxyProtocol",
+    rules=[{"tlv_type": LABEL_TYPE, "on_tlv_present": {"metadata_namespace": "relay", "key": "label"}}],
+)
+HEADER_FIELDS = {
+    LABEL_STATE: "%DYNAMIC_METADATA(relay:label)%",
+    DATACENTER_STATE: DATACENTER_OF.format("metadata.filter_metadata['relay']['label']"),
+    GATEWAY_STATE: "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
+}
+HEADER_KEEPER = create_extension(
+    "header",
+    "filters.network.set_filter_state.v3.Config",
+    on_new_connection=[create_state(key, value, factory_key="envoy.string") for key, value in HEADER_FIELDS.items()],
+)
+"""The filters that give requests the fields of the header with which the relay has started their connection."""
 
 
-def _list_outer_listeners(view: View) -> list[str]:
-    return [MESH, LOCAL] if any(map(view.is_own, view.peers)) else [MESH]
+def create_streams_chain(view: View) -> Json:
+    """Return the chain for the streams of HTTP ports."""
+    return create_chain("streams", [HEADER_KEEPER, envoy_http.create_exit(view, is_for_lanes=True)])
 
 
-def _create_outer_choice(view: View, outer: str, ports: Sequence[Export], groups: Sequence[str]) -> Choice:
-    leading: dict[tuple[str, ...], Json] = {(get_alpn(group),): _pass_on(f"{outer}.{group}") for group in groups}
-    for export in ports:
-        leading |= {(alpn,): chain for alpn, chain in _create_tcp_chains(view, outer, export)}
-    if outer == LOCAL:
-        caller = {"exact": view.get_spiffe_id(view.config["identity"], view.config["datacenter"])}
-    else:
-        caller = {"prefix": f"spiffe://{view.trust_domain}/"}
-    tls = _create_server_tls([caller], outer)
-    uploads = create_chain(outer, [envoy_http.create_exit(view, is_for_uploads=True)], transport_socket=tls)
-    requests = create_chain(outer, [envoy_http.create_exit(view)], transport_socket=tls)
-    anywhere = {envoy_http.UPLOAD_ALPN: uploads, ANY_TCP_PORT: CLOSED}
-    return choose_by_alpn(leading, anywhere, default=requests)
+def create_refusals_chain(view: View) -> Json:
+    """Return the chain for the streams that the relay could not pass on."""
+    return create_chain("refusals", [HEADER_KEEPER, envoy_http.create_refuser(view)])
 
 
-def _create_member_choice(view: View, outer: str, group: str, exports: Sequence[Export]) -> Choice:
-    chains = (each for export in exports for each in _create_tcp_chains(view, outer, export))
-    return choose_by_alpn({(get_alpn(group), alpn): chain for alpn, chain in chains}, anywhere={})
+def create_mesh_chain(view: View) -> Json:
+    """Return the chain for the TLS connections of other proxies' Envoys."""
+    tls = _create_server_tls({"prefix": f"spiffe://{view.trust_domain}/"}, is_local=False)
+    return create_chain("mesh", [HEADER_KEEPER, envoy_http.create_exit(view, is_for_lanes=False)], transport_socket=tls)
 
 
-def _pass_on(listener: str) -> Json:
-    return create_chain(listener, [create_tcp_proxy(cluster=listener)])
+def create_local_chain(view: View) -> Json:
+    """Return the chain for this Envoy's TLS connections to itself. It admits only the proxy's own identity."""
+    own = view.get_spiffe_id(view.config["identity"], view.config["datacenter"])
+    tls = _create_server_tls({"exact": own}, is_local=True)
+    return create_chain("local", [envoy_http.create_exit(view, is_for_lanes=False)], transport_socket=tls)
 
 
-def _create_tcp_chains(view: View, outer: str, export: Export) -> Iterator[tuple[str, Json]]:
-    """Yield each admitted caller's ALPN name with its chain. The callers in one datacenter share a chain."""
-    for datacenter in sorted(set(export["callers"].values())):
-        callers = [name for name, at in export["callers"].items() if at == datacenter and view.is_allowed(name)]
-        callers = [name for name in callers if view.is_own(name) == (outer == LOCAL)]
-        if callers:
-            # The handshake checks the caller. An RBAC filter would let a server's greeting pass.
-            tls = _create_server_tls([{"exact": view.get_spiffe_id(name, datacenter)} for name in callers], outer)
-            chain = create_chain(outer, _create_tcp_filters(view, export, datacenter), transport_socket=tls)
-            yield from ((get_alpn(export["key"], name), chain) for name in callers)
-
-
-def _create_tcp_filters(view: View, export: Export, datacenter: str) -> list[Json]:
-    key = export["key"]
-    proxy = create_tcp_proxy(
-        envoy_lines.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
-        envoy_telemetry.create_tcp_access_logs(view, export, caller=datacenter),
-        cluster=f"app.{key}",
-        max_connect_attempts=get_serving_attempts(export).number,
-        **(envoy_affinity.HASH_POLICY if has_affinity(export) else {}),
-    )
-    return [envoy_affinity.create_receiver(view, datacenter), proxy] if has_affinity(export) else [proxy]
-
-
-def _create_server_tls(callers: Sequence[Json], outer: str) -> Json:
+def _create_server_tls(callers: Json, *, is_local: bool) -> Json:
     """Return TLS settings without resumption, which would skip the check of the caller's certificate."""
     return create_extension(
         "tls",
         f"{TLS}.DownstreamTlsContext",
-        common_tls_context=create_tls(callers, is_local=outer == LOCAL),
+        common_tls_context=create_tls([callers], is_local=is_local),
         require_client_certificate=True,
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,

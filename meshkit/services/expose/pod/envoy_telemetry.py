@@ -3,8 +3,8 @@
 The record is always on, and goes to the agent through a pipe. The calling proxy gives each request an ID, from which
 both proxies decide whether to log it. These filters see each request, so they avoid CEL, which is slow.
 
-The access log is a JSON line on stdout for each request or TCP connection. An open connection keeps its filters. So
-HTTP filters always have this log, and runtime values turn it on and off.
+The access log is a JSON line on stdout for each request. An open connection keeps its filters. So HTTP filters always
+have this log, and runtime values turn it on and off.
 
 Envoy adds OpenTelemetry spans to the traces of callers. It starts no trace itself.
 """
@@ -12,7 +12,7 @@ Envoy adds OpenTelemetry spans to the traces of callers. It starts no trace itse
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.services.expose.pod import envoy_lines
@@ -51,6 +51,25 @@ NOTABLE_IDS = "[0-9](?:" + "|".join(f"{level}{start}" for level, start in enumer
 """Each dot enlarges the compiled pattern, whose size Envoy 1.36 limits."""
 
 
+LABEL_STATE = "meshkit.label"
+DATACENTER_STATE = "meshkit.datacenter"
+GATEWAY_STATE = "meshkit.gateway"
+LABEL = f"%FILTER_STATE({LABEL_STATE}:PLAIN)%"
+"""The filter state with the fields of the header with which the relay starts a connection, and the label's format."""
+
+
+class Caller(NamedTuple):
+    """The formats for a calling proxy's SPIFFE ID, and for its datacenter."""
+
+    name: str
+    datacenter: str
+
+
+DATACENTER_OF = r"%CEL(re.extract({}, '/dc/([^/]+)/', r'\1'))%"
+TLS_CALLER = Caller("%DOWNSTREAM_PEER_URI_SAN%", DATACENTER_OF.format("connection.uri_san_peer_certificate"))
+LABELED_CALLER = Caller(LABEL, f"%FILTER_STATE({DATACENTER_STATE}:PLAIN)%")
+
+
 def has_record(view: View) -> bool:
     """Return whether Envoy logs HTTP requests. Only scripts/bench-expose turns that off, to measure its cost."""
     return bool(view.config.get("record", True))
@@ -78,7 +97,7 @@ def create_entrance_record(port: Import) -> Json:
     return _create_http_record({"key": port["key"], "id": f"%REQ({ID_HEADER})%"}, match(USUAL_IDS), match(NOTABLE_IDS))
 
 
-def create_exit_record() -> Json:
+def create_exit_record(caller: Caller) -> Json:
     """Return the log of all served ports, whose routes have the ports' keys as their names. Polls have no ID."""
 
     def match(pattern: str) -> Json:
@@ -89,7 +108,8 @@ def create_exit_record() -> Json:
     fields = {
         "key": "%ROUTE_NAME%",
         "id": f"%DYNAMIC_METADATA({RECORD_METADATA}:id)%",
-        "peer": "%DOWNSTREAM_PEER_URI_SAN%",
+        "peer": caller.name,
+        "gateway": f"%FILTER_STATE({GATEWAY_STATE}:PLAIN)%",
     }
     return _create_http_record(fields, match(USUAL_IDS), match(NOTABLE_IDS))
 
@@ -158,9 +178,7 @@ HTTP_ACCESS_FIELDS = {
 }
 GRPC_FIELDS = {"grpc_status": "%GRPC_STATUS_NUMBER%"}
 SERVING_DATACENTER = r"%CEL(re.extract(xds.cluster_name, r'(?:^|[.])to[.][^.]+[.]\d+[.]([^.]+)$', r'\1'))%"
-CALLING_DATACENTER = r"%CEL(re.extract(connection.uri_san_peer_certificate, '/dc/([^/]+)/', r'\1'))%"
 
-HAS_TCP_FAILED = "response.flags != 0"
 HAS_HTTP_FAILED = (
     f"response.flags != 0 || response.code >= 500 || '{ERROR_HEADER}' in response.headers"
     " || response.headers['grpc-status'] != '0' || response.trailers['grpc-status'] != '0'"
@@ -175,12 +193,6 @@ def create_runtime(view: View) -> Json:
     return {"@type": f"{TYPES}service.runtime.v3.Runtime", "name": "runtime", "layer": layer}
 
 
-def create_tcp_access_logs(view: View, port: Import | Export, caller: str = "") -> list[Json]:
-    """Return the logs of a TCP filter. ``caller`` is the calling datacenter, if this proxy serves the port."""
-    fields = _describe(port) | {"side": SERVING if caller else CALLING, "datacenter": caller or SERVING_DATACENTER}
-    return [_create_access_log(fields, "true", HAS_TCP_FAILED)] if has_access_log(view) else []
-
-
 def create_entrance_access_log(port: Import) -> Json:
     """Return the settings for an imported port's requests. Those that can overflow get a line for each attempt."""
     fields = _describe(port) | {"side": CALLING, "datacenter": SERVING_DATACENTER}
@@ -188,10 +200,10 @@ def create_entrance_access_log(port: Import) -> Json:
     return _create_http_settings(fields, is_direct)
 
 
-def create_routes_access_log(side: str) -> Json:
+def create_routes_access_log(side: str, datacenter: str) -> Json:
     """Return the settings for a filter that all ports share. It logs the requests of routes with ``mark_route``."""
     fields: Json = {key: f"%METADATA(ROUTE:{ROUTE_METADATA}:{key})%" for key in ("exposure", "port", "protocol")}
-    fields |= {"side": side, "datacenter": SERVING_DATACENTER if side == CALLING else CALLING_DATACENTER}
+    fields |= {"side": side, "datacenter": datacenter}
     return _create_http_settings(fields, f"'{ROUTE_METADATA}' in xds.route_metadata.filter_metadata")
 
 
@@ -210,14 +222,14 @@ def _describe(port: Import | Export) -> Json:
 
 
 def _create_http_settings(fields: Json, condition: str) -> Json:
-    return {"access_log": [_create_access_log(fields | HTTP_ACCESS_FIELDS | GRPC_FIELDS, condition, HAS_HTTP_FAILED)]}
+    return {"access_log": [_create_access_log(fields | HTTP_ACCESS_FIELDS | GRPC_FIELDS, condition)]}
 
 
-def _create_access_log(fields: Json, condition: str, has_failed: str) -> Json:
-    """Return a log with these fields. ``condition`` and ``has_failed`` are expressions in CEL."""
+def _create_access_log(fields: Json, condition: str) -> Json:
+    """Return a log with these fields. ``condition`` is an expression in CEL."""
     log_format = {"json_format": fields | ACCESS_FIELDS}
     log = create_extension("stdout", "access_loggers.stream.v3.StdoutAccessLog", log_format=log_format)
-    is_wanted = {"or_filter": {"filters": [_create_switch(LOGS_ALL), _create_condition(has_failed)]}}
+    is_wanted = {"or_filter": {"filters": [_create_switch(LOGS_ALL), _create_condition(HAS_HTTP_FAILED)]}}
     return log | {
         "filter": {"and_filter": {"filters": [_create_switch(IS_ON), _create_condition(condition), is_wanted]}}
     }

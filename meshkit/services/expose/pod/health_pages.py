@@ -20,7 +20,14 @@ from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_server import Page, create_json_page
 from meshkit.base.pod.prometheus import Labels, MetricFamily
-from meshkit.services.expose.pod import envoy_control, peer_routing, status_page, traffic_counters, withdrawal
+from meshkit.services.expose.pod import (
+    envoy_control,
+    peer_routing,
+    relay_control,
+    status_page,
+    traffic_counters,
+    withdrawal,
+)
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import (
     CONTROLLER_EXPOSURES,
@@ -51,7 +58,7 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
     return {
         "config": view.config.get("digest", ""),
         "rules": view.rules.get("version", -1),
-        "unapplied": envoy_control.find_unapplied(snapshot.versions),
+        "unapplied": find_unapplied(snapshot),
         "errors": dict(snapshot.errors),
         "error_causes": dict(snapshot.error_causes),
         "certificate_expires": view.leaf.get("ValidBefore", ""),
@@ -77,6 +84,11 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
             {peer["datacenter"] for identity, peer in view.peers.items() if identity in view.unreliable_peers}
         ),
     }
+
+
+def find_unapplied(snapshot: Snapshot) -> list[str]:
+    """Return the files that Envoy or the relay has not loaded. Raise RequestError if Envoy doesn't respond."""
+    return [*envoy_control.find_unapplied(snapshot.versions), *relay_control.find_unapplied(snapshot.versions)]
 
 
 def describe_import(snapshot: Snapshot, port: Import) -> dict[str, DestinationStatus]:
@@ -216,13 +228,11 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
 
 
 def _list_failing_tasks(status: ProxyStatus | None) -> Sequence[str]:
-    """Return the agent's failing tasks. ``envoy`` also fails if Envoy doesn't respond or rejects a file."""
+    """Return the agent's failing tasks. ``envoy`` and ``relay`` fail if these don't respond or reject a file."""
     if status is None:
         return ["envoy"]
-    tasks = set(status["errors"])
-    if status["unapplied"]:
-        tasks.add("envoy")
-    return sorted(tasks)
+    programs = (name if name == relay_control.RELAY else "envoy" for name in status["unapplied"])
+    return sorted({*status["errors"], *programs})
 
 
 FAILURES_PAGE = "/failures"

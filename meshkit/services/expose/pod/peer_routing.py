@@ -286,9 +286,7 @@ class Routing:
     spares: Sequence[str] = ()
     """The datacenters to which a request overflows, nearest first."""
     lost: frozenset[str] = frozenset()
-    """The silent datacenters whose open connections Envoy must close, so that clients reconnect to another one."""
-    is_responsive: bool = False
-    """Whether the proxies of all chosen datacenters answer polls. Only HTTP ports use this."""
+    """The silent datacenters whose open connections the relay must end, so that clients reconnect to another one."""
     datacenters: frozenset[str] = frozenset()
     """All serving datacenters. Envoy has their clusters before it gets the next decision."""
 
@@ -312,14 +310,10 @@ def decide(view: View, port: Import, reports: Mapping[str, PeerReport], before: 
     silent = frozenset(name for name, each in reports.items() if each.get_silence_s() > _get_outage_s(view, port, name))
     can_move = any(not reports[name].get_failure(port["key"]) for name in ready)
     lost = silent if can_move else frozenset[str]()
-    common = Routing(weights, lost=lost, datacenters=frozenset(reports))
-    if port["protocol"] == "tcp":
-        return common
     spares = {}
     if port["overflow"]:
         spares = {name: ready[name] for name in ready.keys() - weights.keys() - shares.keys()}
-    is_responsive = not any(reports[name].problem for name in weights)
-    return replace(common, spares=_sort_by_distance(spares, before.spares), is_responsive=is_responsive)
+    return Routing(weights, _sort_by_distance(spares, before.spares), lost=lost, datacenters=frozenset(reports))
 
 
 def find_destinations(view: View, port: Import, reports: Mapping[str, PeerReport]) -> dict[str, Destination]:

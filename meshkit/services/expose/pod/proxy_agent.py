@@ -1,11 +1,11 @@
 """Run the agent of a proxy: its tasks, its pages, and its start and end.
 
 Each task has its own thread, and the tasks share only the state and the record. Watches and polls put what they read
-into the view, and one loop turns the view into Envoy's files. So a slow source delays no other one.
+into the view, and one loop turns the view into the files of Envoy and the relay. So a slow source delays no other one.
 
-The pod becomes ready once Envoy has loaded a complete view, and stays ready during outages, so that it can fail over.
+The pod becomes ready once both have loaded a complete view, and stays ready during outages, so that it can fail over.
 Other pods may read the pages for readiness, metrics and failures. Only port forwards may read the record and start
-requests. After SIGTERM, the agent holds Envoy's preStop hook until the open requests have ended.
+requests. After SIGTERM, the agent holds their preStop hooks until the open requests have ended.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from meshkit.base.pod.log import RequestError, StatusError, log_event
 from meshkit.base.pod.pod_server import Handler, Page, Server, create_json_page, create_text_page
 from meshkit.base.pod.pod_tasks import Task, Work, count_failures
 from meshkit.services.expose.pod import (
+    connection_log,
     detours,
     direct_tests,
     envoy_control,
@@ -32,6 +33,7 @@ from meshkit.services.expose.pod import (
     health_pages,
     hop_tester,
     record_format,
+    relay_control,
     self_tests,
     status_page,
     traffic_counters,
@@ -57,6 +59,7 @@ from meshkit.services.expose.pod.proxy_names import (
     UNREACHABLE,
 )
 from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.relay import relay_contract
 from meshkit.services.expose.pod.request_recorder import Recorder
 from meshkit.services.expose.pod.self_tests import HostChecker
 from meshkit.services.expose.pod.stalled_connections import StallWatcher
@@ -123,7 +126,8 @@ class Agent:
             "rules": self._watch_rules,
             "credentials": self._watch_credentials,
             "endpoints": self._watch_endpoints,
-            "log": partial(self._follow_log, envoy_lines.LogReader(self.recorder)),
+            "log": partial(envoy_lines.follow, self.recorder),
+            "endings": self._follow_endings,
         }
         polls: dict[str, Work] = {
             "consul": ConsulReader(state),
@@ -157,7 +161,7 @@ class Agent:
         snapshot = self.state.get()
         if snapshot.has_started:
             return not snapshot.withdrawn
-        if not snapshot.applied.view.is_complete or envoy_control.find_unapplied(snapshot.versions):
+        if not snapshot.applied.view.is_complete or health_pages.find_unapplied(snapshot):
             return False
         if any(map(snapshot.applied.view.awaits_test, snapshot.applied.view.exports)):
             return False
@@ -175,6 +179,9 @@ class Agent:
             envoy_control.request_admin("/healthcheck/fail", "POST")
             time.sleep(POLL_S)
             while traffic_counters.count_open() or _has_mesh_connections():
+                time.sleep(RETRY_S)
+        with suppress(RequestError):
+            while relay_control.read_status(relay_contract.RETIRE)["streams"]:
                 time.sleep(RETRY_S)
 
     def _configure_envoy(self, configurator: Configurator) -> Iterator[None]:
@@ -197,9 +204,11 @@ class Agent:
             yield
             time.sleep(detours.CHECK_INTERVAL_S)
 
-    def _follow_log(self, reader: envoy_lines.LogReader) -> Iterator[None]:
-        for _ in reader.follow():
-            self.state.record(endings=reader.keep_ports(self.state.get().view.keys))
+    def _follow_endings(self) -> Iterator[None]:
+        for endings in relay_control.follow_endings():
+            for each in endings:
+                self.recorder.add_connection(each)
+            connection_log.write_lines(self.state.get().view, endings)
             yield
 
     def _watch_config(self) -> Iterator[None]:
@@ -263,7 +272,7 @@ class PageServer(Server):
         return create_text_page("", HTTPStatus.OK if self.agent.is_ready() else HTTPStatus.SERVICE_UNAVAILABLE)
 
     def _wait_until_drained(self, _query: Query) -> Page:
-        """Answer Envoy's preStop hook."""
+        """Answer the preStop hooks of Envoy and the relay."""
         self.drained.wait()
         return create_text_page("")
 
@@ -323,7 +332,9 @@ class PageServer(Server):
 
 
 def _count_traffic(snapshot: Snapshot, status: ProxyStatus) -> Json:
-    page = traffic_counters.create_page(snapshot.applied.view, status, traffic_counters.read_stats(), snapshot.endings)
+    page = traffic_counters.create_page(
+        snapshot.applied.view, status, traffic_counters.read_stats(), relay_control.read_counters()
+    )
     traffic_counters.add_abandoned(page, snapshot.applied.view, snapshot.abandoned)
     return page
 

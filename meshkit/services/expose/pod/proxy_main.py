@@ -1,4 +1,4 @@
-"""Run the agent until SIGTERM. With the argument ``init``, only write Envoy's first files."""
+"""Run the agent until SIGTERM. With the argument ``relay``, run the relay. With ``init``, write Envoy's first files."""
 
 from __future__ import annotations
 
@@ -6,20 +6,23 @@ import signal
 import sys
 import threading
 
-from meshkit.services.expose.pod.envoy_control import Files
-
 
 def main() -> None:
-    """Run the init container's or the control container's part."""
+    """Run one container's part. Each compiles only what it imports, because the pod's start waits for that."""
     if sys.argv[1:] == ["init"]:
+        from meshkit.services.expose.pod.envoy_control import Files  # noqa: PLC0415
+
         Files().create()
+    elif sys.argv[1:] == ["relay"]:
+        from meshkit.services.expose.pod.relay import relay_process  # noqa: PLC0415
+
+        relay_process.main()
     else:
         run()
 
 
 def run() -> None:
     """Run the agent, and let open requests end after SIGTERM."""
-    # Each container compiles what it imports, and the pod's start waits for the init container.
     from meshkit.services.expose.pod.proxy_agent import Agent, PageServer  # noqa: PLC0415
 
     signal.signal(signal.SIGTERM, lambda *_: None)  # a container's first process gets no signal without a handler

@@ -27,7 +27,7 @@ WHOLE = 100_000
 """The share that stands for all requests."""
 
 MEMORY_VARIABLE = "ENVOY_MEMORY_BYTES"
-"""The variable that tells the init container Envoy's memory limit."""
+"""The variable that has the memory limit of Envoy, and that of the relay."""
 
 SHARED_VARIABLE = "SHARED_PROXIES"
 """The variable that tells an agent to watch the pods of all namespaces."""
@@ -47,6 +47,7 @@ EXPORT_SEPARATOR = "_"
 CONFIG_KEY = "config.json"
 ADMIN_PORT = 19000
 AGENT_PORT = 9100
+ANY_HOST = "0.0.0.0"  # noqa: S104 - a NetworkPolicy limits who can connect
 MESH_PORT = 20000
 IMPORT_PORTS = range(21000, 32768)
 """The ports at which proxies accept the calls to imports. They end below Linux's ephemeral ports."""
@@ -58,7 +59,7 @@ OVERFLOW_PORT = 19002
 """The port on loopback at which Envoy sends each attempt of a request to another datacenter."""
 
 LOCAL_PORT = 19003
-"""The port on loopback at which a proxy serves its own calls to its namespace's exports."""
+"""The port on loopback at which Envoy answers its own agent's polls and test tunnels."""
 
 ALIVE_PORT = 19004
 """The port at which Envoy answers each request with status 200, unless it refuses all calls."""
@@ -67,13 +68,16 @@ NEW_PORT_NAME = "mesh-tcp"
 """A second name of the mesh port. If their EndpointSlices lack it, proxies of 0.4.0 withhold ``DIRECT_HEADER``."""
 
 DEFAULT_LIMITS = {"connections": 3000, "memory_bytes": 1 << 30, "window_bytes": 512 << 10}
-"""A calling pod's open connections or requests to one port, Envoy's memory, and the window of an HTTP/2 stream."""
+"""A calling pod's open connections or requests to one port, a container's memory, and an HTTP/2 stream's window."""
 
 SERVICE_HEADER = "x-meshkit-service"
 """The header that selects a route. Applications can't set it, and don't receive it."""
 
 ERROR_HEADER = "x-meshkit-error"
 """The header of responses that a proxy creates: ``source`` or ``destination``, a space, and Envoy's reason."""
+
+RELAY_FAILURE = "relay_"
+"""The start of that reason if the calling relay could not pass a request on. The relay's own reason follows."""
 
 MEMORY = "memory"
 """Among the limits that a proxy has reached: the one for its whole pod."""
@@ -95,9 +99,6 @@ STATUS = "status"
 
 PATIENT = "patient"
 """The prefix of the routes and clusters through which an agent finds out whether a silent peer is only slow."""
-
-WIRE = "wire"
-"""The prefix of the listeners within Envoy that pass an HTTP cluster's encrypted bytes to a TCP cluster."""
 
 DIRECT_HEADER = "x-meshkit-direct"
 """A header of each answer to a poll. Without it, a calling proxy of 0.4.0 sends TCP through tunnels that lose data."""
@@ -133,7 +134,7 @@ COUNTERS = {
     "requests": "Requests that got a response or failed. For TCP, connections.",
     "errors": "Requests that failed in the network or in the server.",
     "abandoned": "Requests that their callers ended before any response.",
-    "resets": "TCP connections that were reset or cut, which the other end saw as a normal end.",
+    "resets": "TCP connections that were open, and ended with a reset.",
     "sent_bytes": "Bytes sent to the serving cluster, before encryption.",
     "received_bytes": "Bytes received from the serving cluster, after decryption.",
 }
@@ -143,6 +144,7 @@ COUNTERS = {
 POD_LABELS = {PROXY_LABEL: "true"}
 SELECTOR = "meshkit.dev/proxy=true"
 CONTROL_CONTAINER = "control"
+RELAY_CONTAINER = "relay"
 VERSION = "meshkit.dev/version"
 """The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
 

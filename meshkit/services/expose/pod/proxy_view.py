@@ -177,7 +177,7 @@ class Avoidance:
 
 @dataclass(frozen=True)
 class View:
-    """What the agent has read and tested. Only the applied view has ``detours`` and ``can_hash_strings``."""
+    """What the agent has read and tested. Only the applied view has ``detours`` and ``responsive_peers``."""
 
     config: Mapping[str, Any] = field(default_factory=dict)
     rules: Mapping[str, Any] = field(default_factory=dict)
@@ -209,7 +209,7 @@ class View:
     ended_pods: frozenset[Address] = frozenset()
     """The gateways and proxies whose nodes seem to be lost, and those that have ended normally."""
     detours: Mapping[str, Detour] = field(default_factory=dict)
-    can_hash_strings: bool = False
+    responsive_peers: frozenset[str] = frozenset()
     sampling: Sampling = field(default_factory=Sampling)
 
     @cached_property
@@ -288,10 +288,7 @@ class View:
 
     def is_allowed(self, identity: str) -> bool:
         """Return whether the intentions let another proxy connect."""
-        for source, action in self.intentions or ():
-            if source in (identity, "*"):
-                return action == "allow"
-        return False
+        return is_allowed(self.intentions or (), identity)
 
     def get_spiffe_id(self, identity: str, datacenter: str) -> str:
         """Return the name in a proxy's certificate."""
@@ -318,6 +315,22 @@ class View:
     def find_proxies(self) -> list[Address]:
         """Return the addresses of the namespace's ready proxies."""
         return sorted({(each["addresses"][0], MESH_PORT) for each in self._list_ready(PROXY)})
+
+    def find_peer(self, identity: str) -> list[Address]:
+        """Return the address of the Service that leads to another namespace's proxies, once it is resolved."""
+        peer = self.peers[identity]
+        address = self.addresses.get(peer["host"])
+        return [(address, peer["port"])] if address else []
+
+    def find_pods(self, export: Export) -> list[Address]:
+        """Return the pods for new connections. Like kube-proxy, use terminating pods while no pod is ready."""
+        return self.find_endpoints(export) or self.find_endpoints(export, "serving")
+
+    def can_skip_pods(self, export: Export) -> bool:
+        """Return whether a proxy should leave out a pod that accepts no connections."""
+        if export.get("keeps_failing_pods"):
+            return self.has_several_nodes(export)
+        return len(self.find_pods(export)) > 1
 
     def list_hostnames(self, service: str) -> set[str]:
         """Return the hostnames of a headless Service's ready pods."""
@@ -382,6 +395,14 @@ class View:
         if export["host"]:
             return NO_HOST if export["key"] in self.failed_hosts else READY
         return READY if self.find_endpoints(export) else NO_PODS
+
+
+def is_allowed(intentions: Sequence[tuple[str, str]], identity: str) -> bool:
+    """Return whether the first intention that matches a caller allows it."""
+    for source, action in intentions:
+        if source in (identity, "*"):
+            return action == "allow"
+    return False
 
 
 def get_member_group(port: Import | Export) -> str:

@@ -11,8 +11,6 @@ from meshkit.services.expose.pod.proxy_view import Import
 from meshkit.services.expose.pod.record_format import Outcome, Side, Stage
 from meshkit.services.expose.pod.status_page import Outcomes
 
-PATTERN = r"^cluster\.to\..*\.upstream_rq_total$"
-
 MIN_REQUESTS = 10
 MIN_PERIOD_S = 22.0
 MAX_PERIOD_S = 60.0
@@ -122,7 +120,7 @@ class OutcomeTracker:
     def add(
         self, ports: Sequence[tuple[Import, Sequence[str]]], results: Results, counters: Mapping[str, int], now: float
     ) -> None:
-        """Add a reading. Each port comes with the datacenters whose responses reach its callers."""
+        """Add the relay's totals of connections. Each port comes with the datacenters whose responses reach callers."""
         increases = Counter(counters) - self._counters
         self._counters = Counter(counters)
         self._histories = {port["key"]: self._histories.get(port["key"]) or PortHistory() for port, _ in ports}
@@ -131,8 +129,8 @@ class OutcomeTracker:
             own = Counter(
                 {each: count for each, count in results.get(key, Counter()).items() if each.side == "calling"}
             )
-            opened = sum(increases[f"cluster.to.{key}.{name}.upstream_rq_total"] for name in datacenters)
-            period = Period(self._read_at, now, own, opened if port["protocol"] == "tcp" else 0, datacenters)
+            opened = sum(increases[f"to.{key}.{name}"] for name in datacenters)
+            period = Period(self._read_at, now, own, opened, datacenters)
             self._histories[key].add(period)
         self._read_at = now
 

@@ -1,4 +1,4 @@
-"""Turn the lines of Envoy's log into the record of recent requests, and serve it as the page ``/requests``.
+"""Turn Envoy's lines and the relay's endings into the record of recent requests, the page ``/requests``.
 
 Each line passes three stages. Baselines learn how long the answers of each port and path usually take, and whether a
 path usually accepts requests. The verdict compares the line with its baseline, and decides how the request or TCP
@@ -30,9 +30,12 @@ from meshkit.base.pod.log import QueryError
 from meshkit.base.pod.pod_server import Page
 from meshkit.services.expose.pod import envoy_lines
 from meshkit.services.expose.pod.agent_state import SharedState
-from meshkit.services.expose.pod.envoy_lines import Ending, RequestLine
+from meshkit.services.expose.pod.envoy_lines import RequestLine
+from meshkit.services.expose.pod.proxy_names import RELAY_FAILURE
 from meshkit.services.expose.pod.recent_outcomes import Result, Results
 from meshkit.services.expose.pod.record_format import Entry, Levels, Sampler, Side, Stage, Verdict, get_weight
+from meshkit.services.expose.pod.relay.frames import Reason
+from meshkit.services.expose.pod.relay.relay_contract import Ending
 
 MIN_SAMPLES = 5
 FIRST_SAMPLES = 30
@@ -175,6 +178,22 @@ NEXT_FAILURES = {
     "upstream_reset_after": "the connection to {} ended during the response",
     "upstream_reset": "the connection to {} ended before the response",
 }
+RELAY_FAILURES: dict[str, tuple[Stage, str]] = {
+    Reason.CUT: ("between", "the connection was cut"),
+    Reason.STOPPED: ("between", "a proxy ended during the connection"),
+    Reason.UNREACHABLE: ("between", "the proxy can't connect to the serving proxy"),
+    Reason.DENIED: ("serving proxy", OWN_FAILURES["rbac_access_denied"]),
+    Reason.UNKNOWN_PORT: ("serving proxy", OWN_FAILURES["_not_found"]),
+    Reason.BUSY: ("serving proxy", "the proxy reached its memory limit, or its Envoy is down"),
+    Reason.NO_PODS: ("application", "the application has no ready endpoint"),
+    Reason.REFUSED: ("application", "the application refused the connection"),
+    Reason.TIMEOUT: ("application", "the connection to the application timed out"),
+    Reason.DRAINED: ("calling proxy", "all clusters are drained"),
+    Reason.CONNECTION_LIMIT: ("calling proxy", OWN_FAILURES["overflow"]),
+    Reason.MEMORY_LIMIT: ("calling proxy", OWN_FAILURES["overload"]),
+}
+"""The stage and the text for each reason of the relay. Both proxies learn the same reason."""
+
 HANDSHAKE_ROUND_TRIPS = 2
 NO_RESPONSE = "no response until the caller gave up"
 
@@ -208,7 +227,7 @@ def _find_failure(line: RequestLine) -> Verdict | None:
     # An application that calls another exposure may pass that header on. The serving proxy's entry corrects this.
     if side == "calling" and origin == "destination":
         return _explain("serving", details, status)
-    if line.can_overflow and origin == "source":
+    if side == "calling" and origin == "source" and (line.can_overflow or details.startswith(RELAY_FAILURE)):
         return _explain(side, details, status)
     if line.grpc_failure:
         return Verdict("failed", "application", f"the application returned gRPC status {line.grpc_failure}")
@@ -221,6 +240,8 @@ def _explain(side: Side, details: str, status: int) -> Verdict:
     """Return the verdict on a response that a proxy has created or cut."""
     if details.startswith("jwt_authn"):
         return Verdict("failed", "caller", "the request has no valid JWT")
+    if details.startswith(RELAY_FAILURE) and (failure := RELAY_FAILURES.get(details.removeprefix(RELAY_FAILURE))):
+        return Verdict("failed", *failure)
     for part, reason in OWN_FAILURES.items():
         if part in details:
             return Verdict("failed", OWN_STAGE[side], reason)
@@ -260,8 +281,8 @@ def _evaluate_times(line: RequestLine, expected: Expectation, rtt_s: float) -> V
         return Verdict("slow", "caller", "the caller sent the request slowly")
     if line.connect_s > handshake_s + SLOW_STEP_S:
         return Verdict("slow", NEXT_STAGE[side], f"connecting to {NEXT_HOP[side]} was slow")
-    # With overflow, another listener connects, so the wait includes the handshake.
-    if not expected.is_long_poll and line.wait_s > expected.limit_s + (handshake_s if line.can_overflow else 0.0):
+    # If the relay has no free lane, the wait includes a handshake.
+    if not expected.is_long_poll and line.wait_s > expected.limit_s + handshake_s:
         return Verdict("slow", _get_waiting_stage(side), "the response was slow")
     return Verdict()
 
@@ -269,17 +290,15 @@ def _evaluate_times(line: RequestLine, expected: Expectation, rtt_s: float) -> V
 def _evaluate_connection(entry: Entry, ending: Ending, rtt_s: float, *, expects_answer: bool) -> Verdict:
     """Return the verdict on a TCP connection. Some protocols have no answers, or always end with a reset."""
     side = entry.side
-    if ending.flags:
-        return _explain(side, "overflow" if "UO" in ending.flags else "connection_failure", status=0)
-    if ending.counter == "cut":
-        return Verdict("failed", "between", "the connection was cut")
-    if expects_answer and side == "serving" and ending.counter == "aborted":
+    if failure := RELAY_FAILURES.get(ending.reason):
+        return Verdict("failed", *failure)
+    if expects_answer and side == "serving" and ending.reason and not ending.is_ended_by_caller:
         return Verdict("failed", "application", "the application reset the connection")
     if expects_answer and entry.request_bytes and not entry.response_bytes:
         return _evaluate_silence(entry, ending, rtt_s)
-    if ending.connect_s > HANDSHAKE_ROUND_TRIPS * rtt_s + SLOW_STEP_S:
+    if ending.connect_s > (HANDSHAKE_ROUND_TRIPS + 1) * rtt_s + SLOW_STEP_S:
         return Verdict("slow", NEXT_STAGE[side], f"connecting to {NEXT_HOP[side]} was slow")
-    return Verdict(reason="the connection ended with a reset" if ending.counter else "")
+    return Verdict(reason="the connection ended with a reset" if ending.reason else "")
 
 
 def _evaluate_silence(entry: Entry, ending: Ending, rtt_s: float) -> Verdict:
@@ -395,34 +414,44 @@ class Recorder:
 
     def add_connection(self, ending: Ending) -> None:
         """Record a TCP connection."""
-        direction, _, path = ending.name.partition(".")
-        key, _, datacenter = path.rpartition(".")
-        side: Side = "calling" if direction == "to" else "serving"
-        entry = envoy_lines.parse_common(key, side, ending.fields)._replace(kind="connection", datacenter=datacenter)
+        key = ending.key
+        side = ending.side
+        entry = Entry(
+            key,
+            side,
+            at=ending.at,
+            duration_s=ending.duration_s,
+            kind="connection",
+            datacenter=ending.datacenter,
+            downstream=ending.downstream,
+            upstream=ending.upstream,
+            request_bytes=ending.request_bytes,
+            response_bytes=ending.response_bytes,
+        )
         if self._is_own(entry):
             return
         with self._lock:
             expects_answer = self._answered[key, side] >= ANSWERED_CONNECTIONS
             if not expects_answer and entry.request_bytes:
-                is_normal = entry.response_bytes and (side == "calling" or not ending.counter)
+                is_normal = entry.response_bytes and (side == "calling" or not ending.reason)
                 self._answered[key, side] = self._answered[key, side] + 1 if is_normal else 0
             rtt_s = self._get_rtt_s(entry)
             verdict = _evaluate_connection(entry, ending, rtt_s, expects_answer=expects_answer)
             is_empty = not entry.request_bytes and not entry.response_bytes
             if is_empty and verdict.outcome == "ok" and ending.is_ended_by_caller:
-                entry = _mark_unused(entry, was_reset=bool(ending.counter))
+                entry = _mark_unused(entry, "reset" if ending.reason else "closed")
             else:
                 entry = entry.with_verdict(verdict)
             self._keep(entry, _draw_rank(), is_notable=not is_empty and not entry.response_bytes)
 
-    def add_unused(self, key: str, fields: str, *, was_reset: bool) -> None:
+    def add_unused(self, key: str, fields: str) -> None:
         """Record a connection to an HTTP port on which the caller has sent nothing."""
         port = self._state.get().applied.view.imports_by_key.get(key)
         if port and port["protocol"] != "tcp":
             entry = envoy_lines.parse_common(key, "calling", fields)
             if not self._is_own(entry):
                 with self._lock:
-                    self._keep(_mark_unused(entry, was_reset=was_reset), _draw_rank(), is_notable=False)
+                    self._keep(_mark_unused(entry, "ended"), _draw_rank(), is_notable=False)
 
     def take_results(self) -> Results:
         """Return the results since the last call. Also adapt the sampling, and drop old entries."""
@@ -521,8 +550,8 @@ def _draw_rank() -> float:
     return random.random()  # noqa: S311 - no secret
 
 
-def _mark_unused(entry: Entry, *, was_reset: bool) -> Entry:
-    reason = f"the caller {'reset' if was_reset else 'closed'} the connection without a request"
+def _mark_unused(entry: Entry, verb: str) -> Entry:
+    reason = f"the caller {verb} the connection without a request"
     return entry._replace(kind="unused", stage="caller", reason=reason)
 
 

@@ -149,7 +149,7 @@ class ApplicationTester:
 
 
 def count_failed_connections(view: View, counters: Mapping[str, int]) -> dict[str, int]:
-    """Return the number of Envoy's failed connections to the application of each export."""
+    """Return the number of failed connections to the application of each export."""
     keys = (each["key"] for each in view.exports)
     return {key: counters.get(f"cluster.app.{key}.upstream_cx_connect_fail", 0) for key in keys}
 

@@ -91,7 +91,7 @@ class ProxyStatus(TypedDict):
     rules: int
     """The version of the applied traffic rules."""
     unapplied: list[str]
-    """The files that Envoy has not loaded."""
+    """The files that Envoy has not loaded, and ``relay`` if the relay doesn't respond or has not applied its own."""
     errors: dict[str, str]
     """The current error of each task."""
     certificate_expires: str

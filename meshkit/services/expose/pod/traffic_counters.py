@@ -1,8 +1,8 @@
-"""Read Envoy's counters for the imported and exported ports, and notice when Envoy refuses work at a limit.
+"""Read the counters for the imported and exported ports, and notice when the proxy refuses work at a limit.
 
-The names of Envoy's clusters label its counters with the port and the datacenter. The page ``/traffic`` has their
-totals since Envoy's start, together with the endings and abandoned requests that only the agent can count. Commands
-read that page twice to get rates, and the metrics are the same page as Prometheus text.
+Envoy counts HTTP requests, and the relay TCP connections. Both label them with the names of Envoy's clusters, which
+have the port and the datacenter. The page ``/traffic`` has their totals, and the abandoned requests that only the agent
+can count. Commands read that page twice to get rates, and the metrics are the same page as Prometheus text.
 """
 
 from __future__ import annotations
@@ -11,15 +11,16 @@ import json
 import re
 import time
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlencode
 
 from meshkit.base.pod import prometheus
 from meshkit.base.pod.prometheus import Buckets, Labels, MetricFamily
-from meshkit.services.expose.pod import envoy_control
-from meshkit.services.expose.pod.envoy_lines import Endings
+from meshkit.services.expose.pod import envoy_control, relay_control
 from meshkit.services.expose.pod.proxy_names import COUNTERS, MEMORY, READY
 from meshkit.services.expose.pod.proxy_view import Export, Import, Json, View
+from meshkit.services.expose.pod.relay.relay_contract import Counters
 from meshkit.services.expose.pod.status_page import ProxyStatus
 
 READ_S = 10.0
@@ -27,7 +28,7 @@ READ_S = 10.0
 
 PATTERN = (
     r"^server\.uptime$|^cluster\.(to\.[^.]+\.\d+\.[^.]+|app\.[^.]+\.\d+)\."
-    r"(upstream_rq_(completed|total|5xx|time)|upstream_cx_([rt]x_bytes_total|connect_attempts_exceeded)|grpc\.\w+)$"
+    r"(upstream_rq_(completed|5xx|time)|upstream_cx_[rt]x_bytes_total|grpc\.\w+)$"
 )
 GRPC_ERRORS = (2, 4, 12, 13, 14, 15)
 """UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS, which correspond to HTTP 5xx."""
@@ -59,40 +60,38 @@ def read_stats() -> Json:
 def count_open() -> dict[str, int]:
     """Return the open requests and TCP connections by ``to.NAME.PORT.DATACENTER`` and by ``app.NAME.PORT``."""
     found = envoy_control.read_stats(r"^cluster\.(to|app)\..*\.upstream_rq_active$", "Gauges")
-    return {name.removeprefix("cluster.").rpartition(".")[0]: count for name, count in found.items() if count > 0}
+    counts = Counter({name.removeprefix("cluster.").rpartition(".")[0]: count for name, count in found.items()})
+    return dict(
+        counts + Counter({name: each["open"] for name, each in relay_control.read_counters()["tallies"].items()})
+    )
 
 
-def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) -> Json:
-    """Return the counters since Envoy's start for each imported port and serving datacenter, with their states.
+def create_page(view: View, status: ProxyStatus, stats: Json, relay: Counters) -> Json:
+    """Return the counters for each imported port and serving datacenter, with their states.
 
-    ``served`` has those of each exported port. ``cut`` has the failures that callers' proxies can't see, by caller.
+    ``served`` has those of each exported port. ``uptime_s`` is the time since Envoy or the relay has last started.
     """
     here = view.config.get("datacenter", "")
     flows = [
         _describe(port, name, found["state"])
         | {"weight": found["weight"], "rtt_s": None if found["detail"] else found["rtt_s"]}
-        | _count_import(stats, endings, f"{port['key']}.{name}", port["protocol"])
+        | _count(stats, relay, f"to.{port['key']}.{name}", port["protocol"])
         for port in view.imports
         for name, found in status["imports"].get(port["key"], {}).items()
     ]
     served = [
-        _describe(port, here, view.get_state(port)) | {"weight": 1} | _count_export(stats, port)
+        _describe(port, here, view.get_state(port))
+        | {"weight": 1}
+        | _count(stats, relay, f"app.{port['key']}", port["protocol"])
         for port in view.exports
     ]
-    cut = [
-        _describe(port, here, READY) | {"from": name} | counts
-        for port in view.exports
-        for name in sorted(set(port["callers"].values()))
-        if (counts := _count_endings(endings, f"from.{port['key']}.{name}"))["resets"]
-    ]
-    uptime_s = stats.get("server.uptime", 0)
+    uptime_s = min(stats.get("server.uptime", 0), relay["uptime_s"])
     return {
         "clock_s": time.monotonic(),
         "uptime_s": uptime_s,
         "exports": status["exports"],
         "flows": flows,
         "served": served,
-        "cut": cut,
         "avoided_pods": status["avoided_pods"],
         "open_requests": {port["key"]: status["open"].get(f"app.{port['key']}", 0) for port in view.exports},
     }
@@ -113,9 +112,6 @@ def format_metrics(datacenter: str, page: Json) -> str:
         _get_labels(datacenter, each): each | {"ready": int(each["state"] == READY), "rtt_seconds": each["rtt_s"]}
         for each in page["flows"]
     }
-    for each in page["cut"]:
-        flow = flows.setdefault(_get_labels(each["from"], each), {"protocol": "tcp"})
-        flow.update({key: flow.get(key, 0) + each[key] for key in ("errors", "resets")})
     return prometheus.format_metrics(_create_families(flows))
 
 
@@ -154,26 +150,10 @@ def _describe(port: Import | Export, datacenter: str, state: str) -> Json:
     return names | {"state": state, "weight": 0, "rtt_s": None, "times_ms": []} | dict.fromkeys(COUNTERS, 0)
 
 
-def _count_import(stats: Json, endings: Endings, path: str, protocol: str) -> Json:
-    name = f"to.{path}"
+def _count(stats: Json, relay: Counters, name: str, protocol: str) -> Json:
     if protocol != "tcp":
         return _count_requests(stats, name, protocol)
-    requests = stats.get(f"cluster.{name}.upstream_rq_total", 0) + endings.refused.get(name, 0)
-    return _count_bytes(stats, name) | _count_endings(endings, name) | {"requests": requests}
-
-
-def _count_endings(endings: Endings, name: str) -> Json:
-    cut = endings.cut.get(name, 0)
-    return {"errors": cut + endings.refused.get(name, 0), "resets": cut + endings.aborted.get(name, 0)}
-
-
-def _count_export(stats: Json, port: Export) -> Json:
-    name = f"app.{port['key']}"
-    if port["protocol"] != "tcp":
-        return _count_requests(stats, name, port["protocol"])
-    failed = sum(stats.get(f"cluster.{name}.upstream_{each}", 0) for each in ("cx_connect_attempts_exceeded", "rq_5xx"))
-    requests = stats.get(f"cluster.{name}.upstream_rq_total", 0) + failed
-    return _count_bytes(stats, name) | {"requests": requests, "errors": failed}
+    return {key: value for key, value in relay["tallies"].get(name, {}).items() if key in COUNTERS}
 
 
 def _count_requests(stats: Json, name: str, protocol: str) -> Json:
@@ -210,7 +190,7 @@ class Refusals:
         self._reached_at: dict[str, float] = {}
 
     def add(self, counters: Mapping[str, int]) -> Mapping[str, float]:
-        """Add a reading of Envoy's counters. Return the monotonic time at which each limit was last reached."""
+        """Add a reading of the counters. Return the monotonic time at which each limit was last reached."""
         counts = {name: count for name, count in counters.items() if re.search(REFUSAL_PATTERN, name)}
         for name, count in counts.items():
             if count > self._counts.get(name, 0):

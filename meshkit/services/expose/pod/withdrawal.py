@@ -14,10 +14,11 @@ from typing import TypedDict
 
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import RequestError
-from meshkit.services.expose.pod import envoy_control
+from meshkit.services.expose.pod import envoy_control, relay_control
 from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Address
+from meshkit.services.expose.pod.relay import relay_contract
 
 PAGE = "/reach"
 ENVOY = "envoy"
@@ -61,7 +62,7 @@ def find_reason(own: Reach, failing_s: Mapping[str, float], sibling: Reach) -> s
 
 
 class Withdrawer:
-    """Tests Envoy, and asks the siblings only while something fails."""
+    """Tests Envoy and the relay, and asks the siblings only while something fails."""
 
     def __init__(self, state: SharedState) -> None:
         self._state = state
@@ -73,7 +74,8 @@ class Withdrawer:
         """Compare once."""
         if not self._state.get().has_started:
             return
-        self._state.record(envoy_fault=_test_envoy())
+        relay_fault = _test_relay(self._state.get())
+        self._state.record(envoy_fault=_test_envoy() or relay_fault)
         reason = self._compare(self._state.get())
         self._rounds = self._rounds + 1 if reason else 0
         is_withdrawn = self._rounds >= ROUNDS
@@ -102,6 +104,16 @@ def _test_envoy() -> str:
             return "Envoy doesn't respond"
         is_serving = False
     return "" if is_serving else "Envoy refuses all calls at its memory limit"
+
+
+def _test_relay(snapshot: Snapshot) -> str:
+    """Also tell the relay whether its callers must move. It may have restarted since the last test."""
+    is_leaving = snapshot.withdrawn or snapshot.is_ending
+    try:
+        status = relay_control.read_status(relay_contract.RETIRE if is_leaving else relay_contract.SERVE)
+    except RequestError as error:
+        return str(error)
+    return "the relay refuses all connections at its memory limit" if status["is_full"] else ""
 
 
 def _read_siblings(snapshot: Snapshot) -> Iterator[Reach]:

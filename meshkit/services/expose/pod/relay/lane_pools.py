@@ -1,0 +1,407 @@
+"""Keep lanes to each peer ready, and notice when one has died silently.
+
+A pool follows the demand, because each lane takes a port of the cloud's NAT. It keeps one spare lane while traffic goes
+to its peer, and one more after each stream that had to wait. A minute later, it closes the lanes that nothing has used.
+It replaces an old or retired lane before closing it. Waiting streams take turns by port, so that a flood delays no
+other port.
+
+A stream that must move gets its lane from a pool for its pod. That pool names the pod in its handshakes.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+from meshkit.services.expose.pod.relay import event_loop, frames
+from meshkit.services.expose.pod.relay.ciphers import Cipher
+from meshkit.services.expose.pod.relay.event_loop import Timer
+from meshkit.services.expose.pod.relay.frames import Hello, ProtocolError
+from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S, PING_S, Lane
+from meshkit.services.expose.pod.relay.relay_contract import PeerSettings
+from meshkit.services.expose.pod.relay.relay_state import RelayState
+from meshkit.services.expose.pod.relay.streams import CHECK_S
+
+POD_ALPN = "mk-pod/"
+
+ANSWER_S = 1.0
+"""The time that a lane has for an answer that is due, in addition to the time of its handshake."""
+
+QUIET_S = 4.0
+"""The silence after a stream's frames that causes a ping. So a download notices a dead lane too."""
+
+ANSWERED = (frames.OPEN, frames.DATA, frames.END, frames.RESET)
+
+MAX_DIALS = 64
+FAILING_DIALS = 4
+"""The concurrent handshakes with a peer, also after a failed one. More would starve each other, or exhaust a NAT."""
+
+RETRY_S = 0.05
+MAX_RETRY_S = 0.5
+SPARE_RETRY_S = 5.0
+"""The first and the longest pause after a failed dial, and the pause if no stream waits."""
+
+MAX_SPARES = 8
+MAX_IDLE = 256
+SWEEP_S = 60.0
+OVERLAP_S = 1.0
+"""The time for which a retired lane is still used, while its replacement opens."""
+
+OLD_RELEASE_S = 10.0
+"""The time for which new streams avoid lanes after a handshake has reached a proxy of 0.4.0."""
+
+
+class Waiter(Protocol):
+    """A stream, as a pool uses it."""
+
+    key: str
+
+    def use_lane(self, lane: CallingLane) -> bool:
+        """Start or resume on a lane. Return False if the stream no longer needs one."""
+
+    def count_failure(self, pool: Pool) -> None:
+        """Note that a dial has failed while the stream waited."""
+
+    def call_old_release(self, pool: Pool) -> None:
+        """Start without a lane."""
+
+    def suspect_lane(self) -> None:
+        """Look for another lane, because an answer is overdue."""
+
+    def trust_lane(self) -> None:
+        """Keep the lane, which has answered after all."""
+
+
+class CallingLane(Lane):
+    """A lane that this relay has dialed."""
+
+    def __init__(self, pool: Pool, connection: socket.socket, cipher: Cipher, address: str) -> None:
+        super().__init__(pool.state, connection, cipher, address)
+        self.pool = pool
+        self.hello: Hello | None = None
+        self.user: Waiter | None = None
+        self.retired_at = 0.0
+        self._handshake_s = 0.0
+        self._answer_due = 0.0
+        self._ping_due = 0.0
+        self._is_suspect = False
+        self._has_pinged = False
+        self._timer.start(pool.peer["timeout_s"])
+
+    def send(self, kind: int, payload: bytes = b"") -> None:
+        """Add a frame to the output, and expect its answer."""
+        super().send(kind, payload)
+        if not self._answer_due and kind in ANSWERED:
+            self._has_pinged = False
+            self._expect_answer(CHECK_S + ANSWER_S)
+
+    def ping(self) -> None:
+        """Find out soon whether the lane still works."""
+        self.send(frames.PING)
+        self._has_pinged = True
+        self._expect_answer(ANSWER_S)
+        self.flush()
+
+    def release(self) -> None:
+        """Return to the pool."""
+        super().release()
+        self.user = None
+        self._has_pinged = True
+        self._hear()
+        self.flush()
+        self.pool.add(self)
+
+    def retire(self) -> None:
+        """Close soon after becoming free."""
+        if not self.retired_at:
+            self.retired_at = self._loop.now
+            self._timer.start(OVERLAP_S)
+            self.pool.replace(self)
+
+    def _expect_answer(self, delay_s: float) -> None:
+        due = self._loop.now + delay_s + self._handshake_s
+        self._answer_due = min(self._answer_due or due, due)
+        self._timer.start(self._answer_due - self._loop.now)
+
+    def _start(self) -> None:
+        if self.cipher.peer != self.pool.peer["spiffe_id"]:
+            raise ProtocolError("the certificate is that of another service")
+        if not self.cipher.carries_frames:
+            self.pool.meet_old_release(self)
+            return
+        self.is_ready = True
+        self._handshake_s = self._loop.now - self.born_at
+        self.pool.add(self)
+        self._expect_answer(CHECK_S + ANSWER_S)
+
+    def _receive_plain(self, plain: bytes) -> None:
+        if plain:  # the end of the handshake is no answer to the first frames
+            super()._receive_plain(plain)
+        elif self.cipher.has_ended:
+            self.close()
+        elif self.hello:
+            self._hear()
+
+    def _hear(self) -> None:
+        quiet_s = PING_S if self._has_pinged or not self.stream else QUIET_S
+        self._has_pinged = False
+        self._answer_due = 0.0
+        self._ping_due = self._loop.now + quiet_s
+        self._timer.start(quiet_s)
+        if self._is_suspect and self.user:
+            self.user.trust_lane()
+        self._is_suspect = False
+
+    def _receive_frame(self, kind: int, payload: bytes) -> None:
+        if kind == frames.HELLO and not self.hello:
+            self.hello = frames.parse_hello(payload)
+            self.pool.count_success()
+        elif kind == frames.RETIRE:
+            self.retire()
+        else:
+            raise ProtocolError("unexpected frame")
+
+    def _check(self) -> None:
+        now = self._loop.now
+        is_overdue = 0 < self._answer_due <= now
+        if not self.is_ready or (not self.user and (is_overdue or self.retired_at)):
+            self.close()
+        elif is_overdue and self.user:
+            self._is_suspect = True
+            self.user.suspect_lane()
+        elif not self._answer_due and now >= self._ping_due:
+            self.ping()
+        else:
+            self._timer.start((self._answer_due or self._ping_due) - now)
+
+    def _forget(self) -> None:
+        self.user = None
+        self.pool.remove(self)
+
+
+class Pool:
+    """The lanes to one peer, for all its ports. ``serve`` takes the other end of a lane to the relay itself."""
+
+    def __init__(
+        self, state: RelayState, peer: PeerSettings, serve: Callable[[socket.socket], None], pod: bytes = b""
+    ) -> None:
+        self.state = state
+        self.peer = peer
+        self.failures = 0
+        """The rounds of failed dials since the last success."""
+        self.lanes: set[CallingLane] = set()
+        self._serve = serve
+        self._pod = pod
+        self._pod_pools: dict[bytes, Pool] = {}
+        self._dialing: set[CallingLane] = set()
+        self._idle: dict[CallingLane, None] = {}
+        self._retired: dict[CallingLane, None] = {}
+        self._waiting: dict[str, dict[Waiter, None]] = {}
+        self._waiting_count = 0
+        self._extra_spares = 0
+        self._fewest_idle = 0
+        self._dials_due = 0.0
+        self._spares_due = 0.0
+        self._old_release_until = 0.0
+        self._timer = Timer(state.loop, self._fill)
+
+    def get_pod_pool(self, pod: bytes) -> Pool:
+        """Return the pool for the streams that must move to one of the peer's pods."""
+        if pod not in self._pod_pools:
+            self._pod_pools[pod] = Pool(self.state, self.peer, self._serve, pod)
+        return self._pod_pools[pod]
+
+    def list_lanes(self) -> Iterator[CallingLane]:
+        """Yield all lanes, also those of the pods' pools."""
+        for pool in (self, *self._pod_pools.values()):
+            yield from list(pool.lanes)
+
+    def update(self, peer: PeerSettings) -> None:
+        """Apply new settings. After a loss, replace the lanes that may lead to the lost node, and test the others."""
+        before = self.peer
+        self.peer = peer
+        if peer["renewals"] != before["renewals"] or peer["addresses"] != before["addresses"]:
+            self._dials_due = 0.0
+            self._spares_due = 0.0
+            for lane in list(self.lanes):
+                self._renew(lane)
+        for pool in self._pod_pools.values():
+            pool.update(peer)
+        self._fill()
+
+    def sweep(self) -> None:
+        """Close the lanes that nothing has used since the last call, and retire the old ones."""
+        needed = int(self.peer["is_used"])
+        unused = max(min(self._fewest_idle, len(self._idle)) - needed, 0)
+        self._extra_spares = max(self._extra_spares - unused, 0)
+        for lane in list(self._idle)[:unused]:
+            self._discard(lane)
+        for lane in list(self.lanes):
+            if self.state.loop.now - lane.born_at > MAX_AGE_S:
+                lane.retire()
+        self._fewest_idle = len(self._idle)
+        self._pod_pools = {pod: pool for pod, pool in self._pod_pools.items() if not pool.is_empty}
+
+    @property
+    def is_empty(self) -> bool:
+        """Return whether the pool has no lanes and no waiting streams."""
+        return not (self.lanes or self._waiting or self._pod_pools)
+
+    def request(self, stream: Waiter) -> None:
+        """Give a stream a lane, now or later."""
+        if free := self._idle or self._retired:
+            lane = free.popitem()[0]  # the latest one has the warmest congestion window
+            self._fewest_idle = min(self._fewest_idle, len(self._idle))
+            if not stream.use_lane(lane):
+                free[lane] = None
+        elif self.state.loop.now < self._old_release_until:
+            stream.call_old_release(self)
+            return
+        else:
+            self._extra_spares = min(self._extra_spares + 1, MAX_SPARES)
+            self._fewest_idle = 0
+            self.enqueue(stream)
+        self._fill()
+
+    def enqueue(self, stream: Waiter) -> None:
+        """Let a stream wait for the next lane."""
+        self._waiting.setdefault(stream.key, {})[stream] = None
+        self._waiting_count += 1
+        self._timer.start(0)
+
+    def cancel(self, stream: Waiter) -> None:
+        """Let a stream stop waiting."""
+        waiting = self._waiting.get(stream.key, {})
+        if stream in waiting:
+            del waiting[stream]
+            self._waiting_count -= 1
+            if not waiting:
+                del self._waiting[stream.key]
+
+    def add(self, lane: CallingLane) -> None:
+        """Give a new or free lane to the next waiting stream, or keep it."""
+        is_new = lane in self._dialing
+        self._dialing.discard(lane)
+        while self._waiting and not lane.retired_at and (is_new or not self._pod):
+            key = next(iter(self._waiting))
+            self._waiting[key] = self._waiting.pop(key)
+            stream = next(iter(self._waiting[key]))
+            self.cancel(stream)
+            if stream.use_lane(lane):
+                break
+        else:
+            if lane.retired_at or self._pod or len(self._idle) >= MAX_IDLE:
+                self._discard(lane)
+            else:
+                self._idle[lane] = None
+        self._fill()
+
+    def replace(self, lane: CallingLane) -> None:
+        """Dial a replacement for a retired lane. A terminating pod retires each new lane, so don't hurry then."""
+        if self.state.loop.now - lane.born_at < SPARE_RETRY_S:
+            self._spares_due = self.state.loop.now + OVERLAP_S
+        if lane in self._idle:
+            del self._idle[lane]
+            self._retired[lane] = None
+            self._fill()
+
+    def remove(self, lane: CallingLane) -> None:
+        """Forget a lane that has closed. If it never worked, pause, and tell the waiting streams."""
+        if lane not in self.lanes:
+            return
+        self._forget(lane)
+        now = self.state.loop.now
+        if not lane.hello:
+            self._count_failure()
+        elif now - lane.born_at < OVERLAP_S:
+            self._spares_due = now + OVERLAP_S
+        self._timer.start(0)
+
+    def count_success(self) -> None:
+        """Note that a serving relay has accepted a lane."""
+        self.failures = 0
+
+    def meet_old_release(self, lane: CallingLane) -> None:
+        """Close a lane that has reached a proxy of 0.4.0, and let the new streams call without lanes."""
+        self._discard(lane)
+        now = self.state.loop.now
+        if self._pod:  # another pod has the stream
+            self._dials_due = now + RETRY_S
+        else:
+            self._old_release_until = now + OLD_RELEASE_S
+            self._spares_due = now + PING_S
+            for stream in self._list_waiting():
+                self.cancel(stream)
+                stream.call_old_release(self)
+        self._fill()
+
+    def _list_waiting(self) -> list[Waiter]:
+        return [stream for streams in self._waiting.values() for stream in streams]
+
+    def _renew(self, lane: CallingLane) -> None:
+        if lane.user:
+            lane.retire()
+            lane.ping()
+        else:
+            self._discard(lane)
+
+    def _discard(self, lane: CallingLane) -> None:
+        self._forget(lane)
+        lane.close()
+
+    def _forget(self, lane: CallingLane) -> None:
+        self.lanes.discard(lane)
+        self._dialing.discard(lane)
+        self._idle.pop(lane, None)
+        self._retired.pop(lane, None)
+
+    def _count_failure(self) -> None:
+        now = self.state.loop.now
+        if not self._pod:  # a lost pod says nothing about the others
+            identity = self.peer["spiffe_id"].rpartition("/")[2]
+            self.state.ledger.events[f"cluster.peer.{identity}.upstream_cx_connect_fail"] += 1
+        if now < self._dials_due:
+            return
+        self.failures += 1
+        pause_s = min(RETRY_S * max(self.failures // self.peer["attempts"], 1), MAX_RETRY_S)
+        self._dials_due = now + pause_s
+        self._spares_due = now + min(RETRY_S * 2 ** min(self.failures, MAX_SPARES), SPARE_RETRY_S)
+        for stream in self._list_waiting():
+            stream.count_failure(self)
+
+    def _fill(self) -> None:
+        now = self.state.loop.now
+        spares = 0 if self._pod else max(self._extra_spares, self.peer["is_used"])
+        missing = self._waiting_count + spares - len(self._idle) - len(self._dialing)
+        if missing <= 0:
+            return
+        if now < self._spares_due:
+            self._timer.start(self._spares_due - now)
+            missing = self._waiting_count - len(self._dialing)
+        if now < self._dials_due:
+            self._timer.start(self._dials_due - now)
+            return
+        room = (FAILING_DIALS if self.failures else MAX_DIALS) - len(self._dialing)
+        for _ in range(min(missing, room)):
+            self._dial()
+
+    def _dial(self) -> None:
+        peer = self.peer
+        if not peer["server_name"]:
+            connection, other_end = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            lane = CallingLane(self, connection, Cipher(peer["spiffe_id"]), "127.0.0.1")
+            self._serve(other_end)
+        elif peer["addresses"]:
+            host, port = random.choice(peer["addresses"])  # noqa: S311 - no secret
+            offers = [frames.ALPN, f"{POD_ALPN}{self._pod.hex()}"] if self._pod else [frames.ALPN]
+            cipher = self.state.credentials.dial(peer["server_name"], offers)
+            lane = CallingLane(self, event_loop.connect((host, port)), cipher, host)
+        else:
+            self._count_failure()
+            self._timer.start(RETRY_S)
+            return
+        self.lanes.add(lane)
+        self._dialing.add(lane)
+        lane.flush()

@@ -1,0 +1,121 @@
+"""Hold what all connections of the relay share: its TLS settings, its memory, and what it has counted."""
+
+from __future__ import annotations
+
+import resource
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection, Iterable
+
+from meshkit.services.expose.pod.relay.ciphers import Credentials
+from meshkit.services.expose.pod.relay.event_loop import Loop
+from meshkit.services.expose.pod.relay.frames import Reason
+from meshkit.services.expose.pod.relay.relay_contract import Ending, Tally
+
+SOCKET_BYTES = 16 << 10
+"""The least memory that a socket counts for, with the kernel's part."""
+
+FAIR_SHARE = 0.1
+BUSY_SHARE = 0.45
+FULL_SHARE = 0.6
+"""Above the busy share of the limit, an owner with more than the fair one gets no new streams. At the last, none."""
+
+EXHAUSTED_SHARE = 0.8
+"""Above this share, the relay accepts no connection at all. Python and the allocator need the rest."""
+
+
+class Memory:
+    """An estimate of the memory in use, by owner. That is a calling identity, an imported port, or nobody."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        # Then the file descriptors can't run out first.
+        self.limit_bytes = min(limit_bytes, SOCKET_BYTES * resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+        self.used_bytes = 0
+        self._owned: dict[str, int] = {}
+        self._busy_bytes = BUSY_SHARE * self.limit_bytes
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether no owner gets a new stream."""
+        return self.used_bytes > FULL_SHARE * self.limit_bytes
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Return whether not even polls and moving streams get a connection."""
+        return self.used_bytes > EXHAUSTED_SHARE * self.limit_bytes
+
+    def add(self, owner: str, size: int) -> None:
+        """Count memory that an owner has taken, or has returned if the size is negative."""
+        self.used_bytes += size
+        if total := self._owned.pop(owner, 0) + size:
+            self._owned[owner] = total
+
+    def is_tight(self, owner: str) -> bool:
+        """Return whether an owner gets no new streams, and its open ones must hold as little as possible."""
+        if self.used_bytes <= self._busy_bytes:
+            return False
+        return self.is_full or self._owned.get(owner, 0) > FAIR_SHARE * self.limit_bytes
+
+
+MAX_ENDINGS = 20_000
+"""The endings that wait for the agent. The counters also have the older ones."""
+
+MEMORY_REFUSAL = "relay.downstream_cx_overload_reject"
+
+
+def _create_tally() -> Tally:
+    return Tally(requests=0, errors=0, resets=0, sent_bytes=0, received_bytes=0, open=0)
+
+
+class Ledger:
+    """The totals of the TCP connections that have ended, and the endings that the agent has not read yet."""
+
+    def __init__(self) -> None:
+        self.events = Counter[str]()
+        self.endings = deque[Ending](maxlen=MAX_ENDINGS)
+        self._tallies = defaultdict[str, Tally](_create_tally)
+
+    def add(self, ending: Ending) -> None:
+        """Count a connection that has ended."""
+        self.endings.append(ending)
+        tally = self._tallies[_get_name(ending)]
+        _add_traffic(tally, ending, requests=1)
+        if ending.reason:
+            tally["errors"] += ending.reason != Reason.RESET
+            tally["resets"] += ending.was_open
+
+    def read(self, open_connections: Iterable[Ending]) -> dict[str, Tally]:
+        """Return the totals, including the connections that are still open."""
+        tallies = defaultdict(_create_tally, {name: each.copy() for name, each in self._tallies.items()})
+        for each in open_connections:
+            tally = tallies[_get_name(each)]
+            tally["open"] += 1
+            _add_traffic(tally, each, requests=each.was_open)
+        return tallies
+
+    def keep(self, names: Collection[str]) -> None:
+        """Drop the counts of all other clusters."""
+        for name in self._tallies.keys() - names:
+            del self._tallies[name]
+        for event in [each for each in self.events if each.startswith("cluster.")]:
+            if event.removeprefix("cluster.").rpartition(".")[0] not in names:
+                del self.events[event]
+
+
+def _get_name(ending: Ending) -> str:
+    return f"to.{ending.key}.{ending.datacenter}" if ending.side == "calling" else f"app.{ending.key}"
+
+
+def _add_traffic(tally: Tally, ending: Ending, requests: int) -> None:
+    tally["requests"] += requests
+    tally["sent_bytes"] += ending.request_bytes
+    tally["received_bytes"] += ending.response_bytes
+
+
+class RelayState:
+    """The shared objects."""
+
+    def __init__(self, memory_bytes: int) -> None:
+        self.loop = Loop()
+        self.memory = Memory(memory_bytes)
+        self.ledger = Ledger()
+        self.credentials = Credentials()
