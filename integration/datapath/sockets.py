@@ -9,6 +9,8 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 WAIT_S = 60
+RESET = "ConnectionResetError"
+TCP_CLOSE = 7
 
 
 class Received(NamedTuple):
@@ -92,6 +94,11 @@ def reset(connection):
     connection.close()
 
 
+def is_closed(connection):
+    """Return whether a connection was reset, or has ended in both directions. The next call still gets the error."""
+    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_CLOSE
+
+
 def receive(connection, limit=None, pauses=()):
     """Read to the end, or ``limit`` bytes. ``pauses`` has pairs of a position and the seconds to pause there."""
     digest = hashlib.sha256()
@@ -101,7 +108,7 @@ def receive(connection, limit=None, pauses=()):
         while pauses and pauses[-1][0] <= size:
             time.sleep(pauses.pop()[1])
         try:
-            data = connection.recv(1 << 18)
+            data = connection.recv(1 << 18 if limit is None else min(limit - size, 1 << 18))
         except OSError as error:
             return Received(size, digest.hexdigest(), type(error).__name__)
         if not data:
