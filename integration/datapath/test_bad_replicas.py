@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from datapath.mesh import CALLER, Mesh, Pod, wait_for
-from datapath.sockets import Balancer
+from datapath.sockets import Balancer, Server
 from datapath.web_pods import get, run_pods
 from ports import reserve_port
 
@@ -43,9 +43,11 @@ def test_requests_avoid_a_gateway_that_finishes_no_handshake(tmp_path, fault):
         mesh.links["eks"].port = balancer.port
         balancer.break_every_other(closes=fault == "closes")
         port = mesh.expose("web", "http", eks=pod.port)
+        server = mesh.enter_context(Server())
+        tcp = mesh.expose("db", "tcp", eks=server.port)
 
         def is_reported():
-            get(port, "/poll", timeout_s=0.3)  # the next request needs a new connection
+            server.open_pair(tcp)  # each keeps a lane, so the relay needs new ones
             assert get(port) == (200, pod.name)
             return mesh.caller.read()["failing_handshakes"] == ["eks"]
 

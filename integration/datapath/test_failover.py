@@ -9,6 +9,7 @@ from datapath.mesh import WAIT_S, Mesh, wait_for
 from datapath.sockets import Server, assert_open, describe, receive
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n"
+CUT = describe(b"", "ConnectionResetError")
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +56,7 @@ def test_silent_link_ends_only_connections_that_can_and_may_move(mesh, servers):
     with mesh.links["eks"].cut():
         end = time.monotonic() + 10
         surviving[0][0].sendall(b"sent during the outage")
-        assert receive(client) == describe(b"")
+        assert receive(client) == CUT
         assert web.recv(100).startswith(b"HTTP/1.1 503")
         assert [find_receiver(servers, port) for port in (moving, patient)] == ["gke", "gke"]
         wait_for(lambda: mesh.count("moving")["errors"] == 1, "the count of the closed connection")
@@ -92,7 +93,7 @@ def test_silent_link_ends_connections_that_predate_the_second_datacenter(mesh, s
     assert client.recv(1000).startswith(b"HTTP/1.1 200")
     mesh.add_source(name, gke=servers["gke"].port)
     with mesh.links["eks"].cut():
-        assert receive(client) == describe(b"")
+        assert receive(client) == (CUT if protocol == "tcp" else describe(b""))
 
 
 def test_silent_link_leaves_the_connections_of_the_other_weight_open(mesh, servers):
@@ -101,5 +102,5 @@ def test_silent_link_leaves_the_connections_of_the_other_weight_open(mesh, serve
     mesh.apply()
     pairs = dict(open_pair(servers, port) for _ in range(40))
     with mesh.links["eks"].cut():
-        assert receive(pairs["eks"][0]) == describe(b"")
+        assert receive(pairs["eks"][0]) == CUT
         assert_open(*pairs["gke"])

@@ -14,6 +14,7 @@ from meshkit.base.pod.log import log_event
 from meshkit.services.expose.pod.relay import event_loop, frames
 from meshkit.services.expose.pod.relay.ciphers import RECORD_BYTES, Cipher
 from meshkit.services.expose.pod.relay.event_loop import READABLE, WRITABLE, Timer, Watch
+from meshkit.services.expose.pod.relay.flows import Flow
 from meshkit.services.expose.pod.relay.frames import FrameParser, ProtocolError, Reason
 from meshkit.services.expose.pod.relay.relay_state import RelayState
 
@@ -30,9 +31,16 @@ PING_S = 30.0
 PAUSED_S = 1.0
 """The pause between the signs of life of a lane that isn't read."""
 
+PROMPT_BYTES = 64 << 10
+"""While memory is short, a stream keeps only this much. So a ping follows, which the other relay confirms at once."""
+
 
 class Rider(Protocol):
     """A stream, as its lane uses it."""
+
+    @property
+    def flow(self) -> Flow:
+        """Return the stream's state."""
 
     @property
     def is_overfull(self) -> bool:
@@ -68,11 +76,17 @@ class Lane(ABC):
         self._parser = FrameParser()
         self._timer = Timer(state.loop, self._on_timer)
         self._is_paused = False
+        self._unprompted = 0
         state.memory.add("", LANE_BYTES)
 
     def send(self, kind: int, payload: bytes = b"") -> None:
         """Add a frame to the output. ``flush`` sends it."""
-        self.cipher.encrypt(frames.encode(kind, payload))
+        frame = frames.encode(kind, payload)
+        self._unprompted += len(payload)
+        if self._unprompted >= PROMPT_BYTES and self._state.memory.is_busy:
+            self._unprompted = 0
+            frame += frames.encode(frames.PING)
+        self.cipher.encrypt(frame)
 
     def flush(self) -> None:
         """Send what the socket takes, and choose the events to wait for."""
@@ -168,8 +182,11 @@ class Lane(ABC):
         return self.stream is not None and self.stream.is_overfull
 
     def _show_life(self) -> None:
-        if not self.output.size:  # otherwise, a peer that never reads could fill the memory
-            self.send(frames.PONG)
+        if self.output.size:  # a peer that never reads must not fill the memory
+            return
+        if self.stream and self.stream.flow.needs_confirmation:
+            self.stream.flow.confirm()
+        self.send(frames.PONG)
 
     def _on_timer(self) -> None:
         if self._is_paused:  # the other relay's frames and pings wait in the socket

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sized
 
 from meshkit.services.expose.pod.relay.ciphers import Credentials
 from meshkit.services.expose.pod.relay.event_loop import Loop
@@ -22,26 +22,37 @@ FULL_SHARE = 0.6
 EXHAUSTED_SHARE = 0.8
 """Above this share, the relay accepts no connection at all. Python and the allocator need the rest."""
 
+FULL_FILES_SHARE = 0.9
+EXHAUSTED_FILES_SHARE = 0.98
+"""The same for the limit on open files."""
+
 
 class Memory:
     """An estimate of the memory in use, by owner. That is a calling identity, an imported port, or nobody."""
 
-    def __init__(self, limit_bytes: int) -> None:
-        # Then the file descriptors can't run out first.
-        self.limit_bytes = min(limit_bytes, SOCKET_BYTES * resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    def __init__(self, limit_bytes: int, sockets: Sized = ()) -> None:
+        """Each of the ``sockets`` also takes its share of the limit for open files."""
+        self.limit_bytes = limit_bytes
+        self._sockets = sockets
+        self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self.used_bytes = 0
         self._owned: dict[str, int] = {}
         self._busy_bytes = BUSY_SHARE * self.limit_bytes
 
     @property
+    def is_busy(self) -> bool:
+        """Return whether memory can be tight for some owner."""
+        return self.used_bytes > self._busy_bytes or self._lacks_files(FULL_FILES_SHARE)
+
+    @property
     def is_full(self) -> bool:
         """Return whether no owner gets a new stream."""
-        return self.used_bytes > FULL_SHARE * self.limit_bytes
+        return self.used_bytes > FULL_SHARE * self.limit_bytes or self._lacks_files(FULL_FILES_SHARE)
 
     @property
     def is_exhausted(self) -> bool:
         """Return whether not even polls and moving streams get a connection."""
-        return self.used_bytes > EXHAUSTED_SHARE * self.limit_bytes
+        return self.used_bytes > EXHAUSTED_SHARE * self.limit_bytes or self._lacks_files(EXHAUSTED_FILES_SHARE)
 
     def add(self, owner: str, size: int) -> None:
         """Count memory that an owner has taken, or has returned if the size is negative."""
@@ -51,9 +62,11 @@ class Memory:
 
     def is_tight(self, owner: str) -> bool:
         """Return whether an owner gets no new streams, and its open ones must hold as little as possible."""
-        if self.used_bytes <= self._busy_bytes:
-            return False
-        return self.is_full or self._owned.get(owner, 0) > FAIR_SHARE * self.limit_bytes
+        is_large = self.used_bytes > self._busy_bytes and self._owned.get(owner, 0) > FAIR_SHARE * self.limit_bytes
+        return is_large or self.is_full
+
+    def _lacks_files(self, share: float) -> bool:
+        return len(self._sockets) > share * self._most_files
 
 
 MAX_ENDINGS = 20_000
@@ -116,6 +129,6 @@ class RelayState:
 
     def __init__(self, memory_bytes: int) -> None:
         self.loop = Loop()
-        self.memory = Memory(memory_bytes)
+        self.memory = Memory(memory_bytes, self.loop.handlers)
         self.ledger = Ledger()
         self.credentials = Credentials()
