@@ -76,6 +76,8 @@ class Snapshot:
     undelivered: Mapping[str, int] = field(default_factory=dict)
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
+    relay_fault: str = ""
+    """Why the relay accepts no connections, or an empty string."""
     envoy_fault: str = ""
     """Why Envoy or the relay serves no calls at all, or an empty string."""
     withdrawn: str = ""
@@ -130,6 +132,7 @@ class Observations(TypedDict, total=False):
     stalls: Mapping[str, Mapping[str, int]]
     undelivered: Mapping[str, int]
     connected_at: Mapping[str, float]
+    relay_fault: str
     envoy_fault: str
     withdrawn: str
     is_ending: bool

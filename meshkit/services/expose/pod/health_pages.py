@@ -132,6 +132,8 @@ def find_reasons(view: View, status: ProxyStatus, port: Import) -> Iterator[str]
     key = port["key"]
     if not view.has_entrance(port):
         yield "import_missing"
+    if relay_control.RELAY in status["errors"]:
+        yield status_page.RELAY_SILENT
     if key in status["name_failures"]:
         yield "import_unreachable"
     if MEMORY in status["reached_limits"]:

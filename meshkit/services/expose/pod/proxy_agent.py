@@ -101,6 +101,8 @@ def find_cause(task: str, error: Exception) -> str:
     """Return the code of the cause for a task's error."""
     if isinstance(error, MissingObjectError):
         return status_page.OBJECT_MISSING
+    if task == relay_control.RELAY:
+        return status_page.RELAY_SILENT
     status = error.status if isinstance(error, StatusError) else None
     if task not in status_page.CONSUL_TASKS:
         is_rejected = status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -145,6 +147,7 @@ class Agent:
             "stalls": StallWatcher(state),
             "applications": self_tests.ApplicationTester(state),
             "answers": PodComparer(state),
+            relay_control.RELAY: partial(withdrawal.check_relay, state),
             "siblings": Withdrawer(state),
         }
         loops: dict[str, Work] = {

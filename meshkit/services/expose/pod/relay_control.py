@@ -145,11 +145,24 @@ def read_status(request: str = relay_contract.STATUS) -> Status:
     return cast("Status", _request(request))
 
 
-def read_counters() -> Counters:
-    """Return the relay's counters, or none if it doesn't respond."""
-    with suppress(RequestError):
-        return cast("Counters", _request(relay_contract.COUNTERS))
-    return Counters(uptime_s=0, tallies={}, events={})
+class CounterCache:
+    """The relay's last counters. Zeros from a busy relay would look like a restart."""
+
+    def __init__(self) -> None:
+        self._last = NO_COUNTERS
+
+    def __call__(self) -> Counters:
+        """Return the current counters, the last ones if the relay is silent, or none if it has ended."""
+        try:
+            self._last = _request(relay_contract.COUNTERS)
+        except RequestError as error:
+            if not isinstance(error.__cause__, TimeoutError | BlockingIOError):
+                self._last = NO_COUNTERS
+        return self._last
+
+
+NO_COUNTERS = Counters(uptime_s=0, tallies={}, events={})
+read_counters = CounterCache()
 
 
 def find_unapplied(versions: Mapping[str, str]) -> list[str]:

@@ -140,6 +140,7 @@ TOKEN_REJECTED = "proxies_token_rejected"  # noqa: S105 - the code of a cause
 CONSUL_FAILED = "proxies_consul_failed"
 OBJECT_MISSING = "proxies_object_missing"
 ACCOUNT_REJECTED = "proxies_account_rejected"
+RELAY_SILENT = "proxies_relay_silent"
 TASK_FAILED = "proxies_task_failed"
 """The causes of the errors of the agent's tasks."""
 

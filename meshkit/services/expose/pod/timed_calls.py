@@ -10,7 +10,7 @@ import queue
 import socket
 import threading
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from http.client import HTTPException
 from time import monotonic
 from typing import Any
@@ -48,8 +48,19 @@ def connect_to_any(addresses: Sequence[str], port: int, timeout_s: float) -> soc
     """Connect to the first address that accepts the connection, or raise the last one's error."""
     for address in addresses[:-1]:
         with suppress(OSError):
-            return socket.create_connection((address, port), timeout_s)
-    return socket.create_connection((addresses[-1], port), timeout_s)
+            return _open(address, port, timeout_s)
+    return _open(addresses[-1], port, timeout_s)
+
+
+def _open(address: str, port: int, timeout_s: float) -> socket.socket:
+    """Return a connection, also if its reset has arrived before ``connect`` could return. Reading it shows its end."""
+    with ExitStack() as cleanup:
+        connection = cleanup.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
+        connection.settimeout(timeout_s)
+        with suppress(ConnectionResetError):
+            connection.connect((address, port))
+        cleanup.pop_all()
+    return connection
 
 
 REQUEST_S = 3.0

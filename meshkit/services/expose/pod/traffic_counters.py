@@ -69,7 +69,7 @@ def count_open() -> dict[str, int]:
 def create_page(view: View, status: ProxyStatus, stats: Json, relay: Counters) -> Json:
     """Return the counters for each imported port and serving datacenter, with their states.
 
-    ``served`` has those of each exported port. ``uptime_s`` is the time since Envoy or the relay has last started.
+    ``served`` has those of each exported port. Envoy and the relay each count since their own start.
     """
     here = view.config.get("datacenter", "")
     flows = [
@@ -85,10 +85,10 @@ def create_page(view: View, status: ProxyStatus, stats: Json, relay: Counters) -
         | _count(stats, relay, f"app.{port['key']}", port["protocol"])
         for port in view.exports
     ]
-    uptime_s = min(stats.get("server.uptime", 0), relay["uptime_s"])
     return {
         "clock_s": time.monotonic(),
-        "uptime_s": uptime_s,
+        "uptime_s": stats.get("server.uptime", 0),
+        "relay_uptime_s": relay["uptime_s"],
         "exports": status["exports"],
         "flows": flows,
         "served": served,

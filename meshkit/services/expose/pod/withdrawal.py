@@ -62,7 +62,7 @@ def find_reason(own: Reach, failing_s: Mapping[str, float], sibling: Reach) -> s
 
 
 class Withdrawer:
-    """Tests Envoy and the relay, and asks the siblings only while something fails."""
+    """Tests Envoy, and asks the siblings only while something fails."""
 
     def __init__(self, state: SharedState) -> None:
         self._state = state
@@ -74,8 +74,7 @@ class Withdrawer:
         """Compare once."""
         if not self._state.get().has_started:
             return
-        relay_fault = _test_relay(self._state.get())
-        self._state.record(envoy_fault=_test_envoy() or relay_fault)
+        self._state.record(envoy_fault=_test_envoy() or self._state.get().relay_fault)
         reason = self._compare(self._state.get())
         self._rounds = self._rounds + 1 if reason else 0
         is_withdrawn = self._rounds >= ROUNDS
@@ -96,6 +95,20 @@ class Withdrawer:
         return next(filter(None, reasons), "")
 
 
+def check_relay(state: SharedState) -> None:
+    """Tell the relay, which may have restarted, whether its callers must move. Raise RequestError if it is silent."""
+    snapshot = state.get()
+    if not snapshot.has_started:
+        return
+    is_leaving = snapshot.withdrawn or snapshot.is_ending
+    try:
+        status = relay_control.read_status(relay_contract.RETIRE if is_leaving else relay_contract.SERVE)
+    except RequestError as error:
+        state.record(relay_fault=str(error))
+        raise
+    state.record(relay_fault="the relay refuses all connections at its memory limit" if status["is_full"] else "")
+
+
 def _test_envoy() -> str:
     try:
         is_serving = _get(("127.0.0.1", ALIVE_PORT), "/") is not None
@@ -104,16 +117,6 @@ def _test_envoy() -> str:
             return "Envoy doesn't respond"
         is_serving = False
     return "" if is_serving else "Envoy refuses all calls at its memory limit"
-
-
-def _test_relay(snapshot: Snapshot) -> str:
-    """Also tell the relay whether its callers must move. It may have restarted since the last test."""
-    is_leaving = snapshot.withdrawn or snapshot.is_ending
-    try:
-        status = relay_control.read_status(relay_contract.RETIRE if is_leaving else relay_contract.SERVE)
-    except RequestError as error:
-        return str(error)
-    return "the relay refuses all connections at its memory limit" if status["is_full"] else ""
 
 
 def _read_siblings(snapshot: Snapshot) -> Iterator[Reach]:

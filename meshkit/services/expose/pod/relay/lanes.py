@@ -77,7 +77,8 @@ class Lane(ABC):
         self._timer = Timer(state.loop, self._on_timer)
         self._is_paused = False
         self._unprompted = 0
-        state.memory.add("", LANE_BYTES)
+        self._owner = ""
+        state.memory.add(self._owner, LANE_BYTES)
 
     def send(self, kind: int, payload: bytes = b"") -> None:
         """Add a frame to the output. ``flush`` sends it."""
@@ -145,7 +146,7 @@ class Lane(ABC):
         self.is_closed = True
         self._timer.close()
         self._watch.close()
-        self._state.memory.add("", -LANE_BYTES)
+        self._state.memory.add(self._owner, -LANE_BYTES)
         self._forget()
         if stream := self.stream:
             self.stream = None

@@ -12,6 +12,7 @@ connection's first TLS record decide where it goes. They are not encrypted, and 
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 import socket
 from collections.abc import Iterable
@@ -22,7 +23,7 @@ from meshkit.services.expose.pod.relay.event_loop import READABLE, WRITABLE, Add
 from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW
 from meshkit.services.expose.pod.relay.frames import HELLO_FIELDS, ProtocolError
 from meshkit.services.expose.pod.relay.lane_pools import POD_ALPN
-from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S, PING_S, Lane
+from meshkit.services.expose.pod.relay.lanes import LANE_BYTES, MAX_AGE_S, PING_S, Lane
 from meshkit.services.expose.pod.relay.relay_contract import TLS_SOCKET, Settings, create_proxy_header
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, SOCKET_BYTES
 from meshkit.services.expose.pod.relay.serving_streams import Server
@@ -30,6 +31,9 @@ from meshkit.services.expose.pod.relay.serving_streams import Server
 HANDSHAKE_S = 15.0
 SILENT_S = 3 * PING_S
 """The silence after which a lane counts as lost."""
+
+GREEDY_S = 2.0
+"""The time in which a caller that has taken too much memory must use a new lane."""
 
 LANE_OFFER = bytes([len(frames.ALPN)]) + frames.ALPN.encode()
 POD_OFFER = re.compile(POD_ALPN.encode() + rb"([0-9a-f]{16})")
@@ -183,14 +187,22 @@ class ServingLane(Lane):
         self._port = port
         self._pod = pod
         self._heard_at = self.born_at
+        self._idle_until = math.inf
         self._timer.start(HANDSHAKE_S)
         port.lanes.add(self)
 
     def _start(self) -> None:
+        memory = self._state.memory
+        memory.add(self._owner, -LANE_BYTES)
+        self._owner = self.cipher.peer
+        memory.add(self._owner, LANE_BYTES)
         self.is_ready = True
         self.send(frames.HELLO, HELLO_FIELDS.pack(self._pod, self._port.server.table.instance))
         if self._port.is_retiring and self._pod:
             self.send(frames.RETIRE)
+        if memory.is_greedy(self._owner):  # the lane may be for a moving stream, but must not stay idle
+            self._idle_until = self._loop.now + GREEDY_S
+            self._timer.start(GREEDY_S)
 
     def _hear(self) -> None:
         self._heard_at = self._loop.now
@@ -204,7 +216,8 @@ class ServingLane(Lane):
             self._port.server.open(self, frames.parse_request(payload))
 
     def _check(self) -> None:
-        left_s = self._heard_at + SILENT_S - self._loop.now
+        deadline = self._heard_at + SILENT_S
+        left_s = (deadline if self.stream else min(deadline, self._idle_until)) - self._loop.now
         if self.is_ready and left_s > 0:
             self._timer.start(left_s)
         else:

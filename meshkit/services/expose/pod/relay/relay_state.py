@@ -62,8 +62,11 @@ class Memory:
 
     def is_tight(self, owner: str) -> bool:
         """Return whether an owner gets no new streams, and its open ones must hold as little as possible."""
-        is_large = self.used_bytes > self._busy_bytes and self._owned.get(owner, 0) > FAIR_SHARE * self.limit_bytes
-        return is_large or self.is_full
+        return self.is_greedy(owner) or self.is_full
+
+    def is_greedy(self, owner: str) -> bool:
+        """Return whether an owner has more than its share while memory is short."""
+        return self.is_busy and self._owned.get(owner, 0) > FAIR_SHARE * self.limit_bytes
 
     def _lacks_files(self, share: float) -> bool:
         return len(self._sockets) > share * self._most_files
@@ -71,6 +74,9 @@ class Memory:
 
 MAX_ENDINGS = 20_000
 """The endings that wait for the agent. The counters also have the older ones."""
+
+NOT_ACCEPTED = (Reason.NO_PODS, Reason.REFUSED, Reason.TIMEOUT)
+"""The errors of a served port. Gates read them, so they must not include the faults of callers."""
 
 MEMORY_REFUSAL = "relay.downstream_cx_overload_reject"
 
@@ -93,7 +99,8 @@ class Ledger:
         tally = self._tallies[_get_name(ending)]
         _add_traffic(tally, ending, requests=1)
         if ending.reason:
-            tally["errors"] += ending.reason != Reason.RESET
+            is_error = ending.reason != Reason.RESET if ending.side == "calling" else ending.reason in NOT_ACCEPTED
+            tally["errors"] += is_error
             tally["resets"] += ending.was_open
 
     def read(self, open_connections: Iterable[Ending]) -> dict[str, Tally]:
