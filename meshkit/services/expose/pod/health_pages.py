@@ -132,8 +132,6 @@ def find_reasons(view: View, status: ProxyStatus, port: Import) -> Iterator[str]
     key = port["key"]
     if not view.has_entrance(port):
         yield "import_missing"
-    if relay_control.RELAY in status["errors"]:
-        yield status_page.RELAY_SILENT
     if key in status["name_failures"]:
         yield "import_unreachable"
     if MEMORY in status["reached_limits"]:
@@ -184,6 +182,8 @@ def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iter
     if member:
         labels += (("member", member),)
     reason = next(find_reasons(view, status, port), "") if status else NO_ENVOY
+    if status and relay_control.RELAY in status["errors"]:  # the polls of other proxies don't pass this relay
+        reason = status_page.RELAY_SILENT
     yield "meshkit_exposure_up", labels, int(not reason)
     if reason:
         yield "meshkit_exposure_problem", (*labels, ("reason", reason)), 1
