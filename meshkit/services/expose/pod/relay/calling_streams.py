@@ -223,6 +223,11 @@ class CallingStream(Stream[CallingFlow]):
         else:  # an unknown pod may have the first bytes
             self.give_up(Reason.CUT)
 
+    def give_up(self, reason: Reason) -> None:
+        """End without the serving relay's answer, and look for no other lane."""
+        self._stop_waiting()
+        super().give_up(reason)
+
     def receive(self, kind: int, payload: bytes) -> None:
         """Apply a frame, or raise ProtocolError."""
         if kind == frames.RESET and not self.flow.is_open and self._is_connected:

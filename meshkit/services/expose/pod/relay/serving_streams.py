@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import socket
 
 from meshkit.services.expose.pod.proxy_view import is_allowed
 from meshkit.services.expose.pod.relay import event_loop, frames
@@ -24,14 +25,14 @@ from meshkit.services.expose.pod.relay.relay_contract import (
     get_permit,
 )
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, RelayState
-from meshkit.services.expose.pod.relay.streams import RESUME_S, Stream
+from meshkit.services.expose.pod.relay.streams import RESUME_S, Stream, poll
 
 INSTANCE_BYTES = 8
 LOOKUP_POLL_S = 0.005
 MAX_OUTAGE_S = 3600
 """The longest time for which a caller can make this relay keep a stream without a lane."""
 
-WAS_ACCEPTED = (0, errno.EISCONN, errno.ECONNRESET, errno.EPIPE)
+WAS_ACCEPTED = (0, errno.ECONNRESET, errno.EPIPE)
 """The results of connecting to an application that has accepted. It may also have answered and reset already."""
 
 
@@ -68,8 +69,10 @@ class Server:
         stream = self.table.find(identity, request, lambda flow: ServingStream(self, flow, lane, request))
         if stream:
             stream.attach(lane, request)
-        else:
+        elif request.turn:
             lane.send(frames.UNKNOWN)
+        else:  # a late first OPEN, which DATA follows. The caller has left this lane
+            lane.close()
 
     def find_refusal(self, identity: str, request: Request) -> Reason | None:
         """Return why a new stream must not reach the application, and count a reached limit."""
@@ -118,19 +121,23 @@ class ServingStream(Stream[ServingFlow]):
             self._start()
 
     def lose_lane(self) -> None:
-        """Wait for the caller to resume the stream."""
+        """Wait for the caller to resume the stream. A refused one ends, so that a denied caller holds no memory."""
         self.lane = None
         self.flow.detach()
-        self._set_deadline(max(RESUME_S, min(self.request.outage_s, MAX_OUTAGE_S)))
-        self.advance()
+        if self.is_admitted:
+            self._set_deadline(max(RESUME_S, min(self.request.outage_s, MAX_OUTAGE_S)))
+            self.advance()
+        else:
+            self.give_up(Reason.CUT)
 
     def on_events(self, events: int) -> None:
         """Finish connecting, or else read from the application."""
-        if self._targets and self._watch:
-            self._continue_attempt(self._targets, self._watch)
-            self.advance()
-        else:
+        if not (self._targets and self._watch):
             super().on_events(events)
+        elif poll(self._watch.socket):
+            # After a reset, a second call of connect would discard the bytes that the application has sent.
+            self._finish_attempt(self._targets, self._watch.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
+            self.advance()
 
     def advance(self) -> None:
         """Continue the stream. Once its flow is finished, no caller can resume it."""
@@ -191,16 +198,17 @@ class ServingStream(Stream[ServingFlow]):
         self._watch = Watch(self._loop, connection, self)
         self._attempt_due = now + targets.timeout_s
         self._timer.start(targets.timeout_s)
-        self._continue_attempt(targets, self._watch)
+        result = connection.connect_ex(address)
+        if result == errno.EINPROGRESS:
+            self._watch.wait_for(WRITABLE)
+        else:
+            self._finish_attempt(targets, result)
 
-    def _continue_attempt(self, targets: Targets, watch: Watch) -> None:
-        result = watch.socket.connect_ex(self._tried[-1])
-        if result in (errno.EINPROGRESS, errno.EALREADY):
-            watch.wait_for(WRITABLE)
-        elif result in WAS_ACCEPTED:
+    def _finish_attempt(self, targets: Targets, result: int) -> None:
+        if result in WAS_ACCEPTED:
             targets.count_success(self._tried[-1])
             self._open()
-            if result in (errno.ECONNRESET, errno.EPIPE):
+            if result:
                 self._read_rest(result)
         else:
             self._repeat_attempt(targets, Reason.REFUSED if result == errno.ECONNREFUSED else Reason.TIMEOUT)
