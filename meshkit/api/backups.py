@@ -158,6 +158,9 @@ def _plan(opened: Context, datacenter: Datacenter, backup: Backup, *, is_new: bo
     revoked = read_secrets(context).revoked_roots.keys() - backup.secrets.revoked_roots.keys()
     if datacenter.primary and revoked:
         later.append(Change("replace", "the mesh CA", why="if the backup brings back a revoked root CA"))
+        why = "if they don't follow the backup's root CA"
+        secondaries = context.federation.secondaries
+        later += [Change("replace", "the pods of Consul's servers", dc.name, why) for dc in secondaries]
     losses = _list_losses(context.federation, datacenter, backup)
     return (StepResult("deletions", 0.0, losses), *planned, StepResult("afterwards", 0.0, tuple(later)))
 

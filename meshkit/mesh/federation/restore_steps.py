@@ -25,7 +25,7 @@ from meshkit.clusters.backends.client_protocols import Ref, SnapshotTooLargeErro
 from meshkit.clusters.procedures import Step
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.consul_names import SERVER_CERT, SERVERS
-from meshkit.mesh.federation import backup_creation, mesh_components, mesh_manifests, server_certificates
+from meshkit.mesh.federation import backup_creation, mesh_components, mesh_manifests, restored_root, server_certificates
 from meshkit.mesh.federation.backup_archive import Backup
 from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.charts.chart_interface import RestoreActions
@@ -36,7 +36,7 @@ from meshkit.mesh.federation.rotation.secret_replacement import save_secrets_eve
 from meshkit.mesh.federation.rotation.token_rotation import delete_tokens
 from meshkit.mesh.federation.runner import STEPS
 from meshkit.mesh.federation.shared_state import read_secrets
-from meshkit.mesh.federation.steps import certificate_step, datacenter_step, settings_step, trust_step
+from meshkit.mesh.federation.steps import certificate_step, datacenter_step, settings_step, trust_step, verify_step
 from meshkit.mesh.pki.authority import Series
 
 TASK = "restore"
@@ -60,6 +60,9 @@ def create_steps(
         checks.append(Step("gitops", "", _require_closed_gateway, lambda _: None, expected_s=1, is_independent=True))
     save = partial(_save_current_data, datacenter, is_new=is_new)
     restore = partial(_restore, datacenter, backup, actions)
+    later = [step for step in STEPS if step.name not in {*BEFORE, datacenter_step.TASK}]
+    if datacenter.primary:
+        later.insert([step.name for step in later].index(verify_step.TASK), restored_root.STEP)
     return (
         *checks,
         *(step for step in STEPS if step.name in BEFORE),
@@ -74,7 +77,7 @@ def create_steps(
         Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, expected_s=5),
         *(step for step in STEPS if step.name == datacenter_step.TASK),
         *chart.restore.create_steps(federation, datacenter, actions),
-        *(step for step in STEPS if step.name not in {*BEFORE, datacenter_step.TASK}),
+        *later,
     )
 
 

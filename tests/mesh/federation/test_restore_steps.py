@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import math
+from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
@@ -10,15 +12,16 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
-from meshkit.base.errors import MeshkitError
+from fakes.mesh_ca import FakeMeshCa
+from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.clusters.backends.client_protocols import Manifest, Ref, SnapshotTooLargeError
-from meshkit.mesh.federation import federation_lock, runner
+from meshkit.mesh.federation import federation_lock, restored_root, runner
 from meshkit.mesh.federation.backup_archive import Backup
 from meshkit.mesh.federation.backup_creation import create_backup
-from meshkit.mesh.federation.install import mesh_releases
+from meshkit.mesh.federation.install import mesh_releases, mesh_workloads
 from meshkit.mesh.federation.restore_steps import create_steps, send_snapshot
-from meshkit.mesh.federation.rotation import gossip_rotation, token_rotation
+from meshkit.mesh.federation.rotation import gossip_rotation, mesh_ca, token_rotation
 
 ENTRY = {"Kind": "service-intentions", "Name": "api", "Sources": [{"Name": "web", "Action": "allow"}]}
 
@@ -54,6 +57,59 @@ def test_lost_primary_keeps_tokens_and_intentions(mesh: FakeFederation, backup: 
     assert mesh.wan.store("aks").deregistered == ["consul-server-0"]
     assert can_connect(mesh, "aks")
     assert can_connect(mesh, "eks")
+
+
+def has_restarted(mesh: FakeFederation, name: str) -> bool:
+    servers = mesh.clusters[name].get(Ref("StatefulSet", "consul-server", "consul"))
+    return mesh_workloads.RESTART_ANNOTATION in (get_value(servers, "spec.template.metadata.annotations") or {})
+
+
+def keep_newer_root(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, until: Callable[[], bool]) -> None:
+    """Rotate the root CA, and lose the primary. The secondary keeps the new root until a condition is met."""
+    mesh_ca.create_root(mesh.context())
+    assert mesh_ca.get_active_root(mesh.context(), "eks")["ID"] == "1"
+    replicate = FakeMeshCa.replicate
+    monkeypatch.setattr(FakeMeshCa, "replicate", lambda own, primary: until() and replicate(own, primary))
+    mesh.add_cluster("aks")
+
+
+def test_secondary_restarts_if_it_keeps_a_newer_root(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keep_newer_root(mesh, monkeypatch, until=lambda: has_restarted(mesh, "eks"))
+    restore(mesh, backup)
+    assert mesh_ca.get_active_root(mesh.context(), "eks")["ID"] == "0"
+
+
+def test_secondary_does_not_restart_if_it_follows_the_root_soon(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    end = math.inf
+    keep_newer_root(mesh, monkeypatch, until=lambda: mesh.clock.monotonic() > end)
+    with federation_lock.held(mesh.context()) as locked:
+        steps = create_steps(mesh.federation, "aks", backup)
+        runner.run(locked, steps[: steps.index(restored_root.STEP)])
+        end = mesh.clock.monotonic() + restored_root.PATIENCE_S / 2
+        (result,) = runner.run(locked, [restored_root.STEP])
+    assert [change.datacenter for change in result.changes] == ["eks"]
+    assert mesh_ca.get_active_root(mesh.context(), "eks")["ID"] == "0"
+    assert not has_restarted(mesh, "eks")
+
+
+def test_secondary_does_not_restart_without_a_path_to_the_primary(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise UnreachableError("no path to datacenter")
+
+    keep_newer_root(mesh, monkeypatch, until=lambda: False)
+    with federation_lock.held(mesh.context()) as locked:
+        steps = create_steps(mesh.federation, "aks", backup)
+        runner.run(locked, steps[: steps.index(restored_root.STEP)])
+        monkeypatch.setattr(FakeConsul, "services", fail)
+        with pytest.raises(MeshkitError, match="no path to datacenter"):
+            runner.run(locked, [restored_root.STEP])
+    assert not has_restarted(mesh, "eks")
 
 
 def test_federate_refuses_to_replace_lost_data(mesh: FakeFederation, backup: Backup) -> None:

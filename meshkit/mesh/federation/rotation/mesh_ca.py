@@ -97,6 +97,7 @@ def announce_roots(context: Context) -> None:
 
     Each watches the primary's roots with a query that waits for a higher index, for up to 10 minutes. A restore lowers
     that index (``secondaryCARootWatch`` in ``agent/consul/leader_connect_ca.go``), and any changed setting raises it.
+    If the primary has lost its Raft log, the index can stay too low, and ``restored_root`` restarts the secondaries.
     """
     consul = context.consul(context.federation.primary.name)
     if is_managed(consul.mesh_ca_settings()):
