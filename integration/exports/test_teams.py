@@ -92,9 +92,18 @@ def test_clusters_follow_ports_and_restore_deleted_imports(team):
     wait_for(lambda: "Could not resolve" in team.call(f"{BACKEND}:81"), "the end of the name")
 
 
+def create_numbered_members(replicas, number):
+    """Return a Service and a StatefulSet whose named port has this number. A pod changes only if it is deleted."""
+    script = teams.SERVERS.replace("NAME", "$hostname").replace("listen 8080", f"listen {number}")
+    probe = teams.READINESS | {"httpGet": {"path": "/ready", "port": number}}
+    spec = apps.create_pod("db", script, readinessProbe=probe, ports=[{"name": "web", "containerPort": number}])["spec"]
+    service, stateful_set = create_members("db", replicas, spec, HTTP | {"targetPort": "web"})
+    stateful_set["spec"]["updateStrategy"] = {"type": "OnDelete"}
+    return service, stateful_set
+
+
 def test_members_follow_their_stateful_set(team, exporting):
-    spec = apps.create_pod("db", teams.SERVERS.replace("NAME", "$hostname"), readinessProbe=teams.READINESS)["spec"]
-    team.apply(team.far, *create_members("db", 1, spec, HTTP), create_export("db"))
+    team.apply(team.far, *create_numbered_members(1, 8080), create_export("db"))
     first, second = (get_host(f"db-{number}.{team.far}.db") for number in range(2))
     team.wait_for_answer(f"{first}:8080", "db-0")
     read_address = f"-o /dev/null -w '%{{remote_ip}}' {first}:8080"
@@ -109,6 +118,13 @@ def test_members_follow_their_stateful_set(team, exporting):
     team.lab.delete_pods(team.far, SHOP, "db-0")
     team.wait_for_answer(f"{first}:8080", "db-0")
     assert team.call(read_address) == address
+
+    _, renumbered = create_numbered_members(2, 8081)
+    team.kubectl(team.far, "patch", "statefulset/db", "--type=merge", "-p", json.dumps({"spec": renumbered["spec"]}))
+    team.wait_for_answer(f"{second}:8081", "db-1")
+    assert team.call(f"{first}:8080").startswith("db-0")
+    team.lab.delete_pods(team.far, SHOP, "db-0")
+    team.wait_for_answer(f"{first}:8081", "db-0")
     team.kubectl(team.far, "delete", "statefulset/db")
 
 

@@ -30,6 +30,7 @@ from meshkit.services.exports.pod.export_documents import (
     DAMAGE,
     Entry,
     Problem,
+    dump_additions,
     dump_entries,
     parse_entries,
 )
@@ -49,7 +50,12 @@ class Publisher:
 
     def publish(self, cluster: str, entries: Sequence[Entry]) -> None:
         """Replace the document."""
-        content = {"format": formats.EXPORTS.version, "cluster": cluster, "entries": dump_entries(entries)}
+        content = {
+            "format": formats.EXPORTS.version,
+            "cluster": cluster,
+            "entries": dump_entries(entries),
+            "additions": dump_additions(entries),
+        }
         self._document = content | {"tag": create_digest(content)}
 
     def get_page(self, query: Mapping[str, str]) -> Page:

@@ -25,7 +25,7 @@ NO_ROOM = "NoRoom"
 
 @dataclass(frozen=True)
 class Port:
-    """A port of an exported Service. ``target`` is the pods' port of a headless Service, or 0 if it is unknown."""
+    """A port of an exported Service. ``target`` is the port of a headless Service's new pods, or 0 if unknown."""
 
     name: str
     port: int
@@ -61,11 +61,17 @@ class Entry:
     keeps_failing_pods: bool = False
     has_manual_endpoints: bool = False
     """Whether the Service has no selector."""
+    member_ports: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """The pods' numbers that differ from a port's ``target``, as in a rolling update, by hostname and port name."""
 
     @property
     def full_name(self) -> str:
         """Return ``NAMESPACE/NAME``."""
         return f"{self.namespace}/{self.name}"
+
+    def get_target(self, hostname: str, port: Port) -> int:
+        """Return the number that one of the entry's ports has in a member's pod, or 0 if it is unknown."""
+        return self.member_ports.get(hostname, {}).get(port.name, port.target)
 
     def describe_gap(self) -> str:
         """Return why a port of a headless Service leads nowhere, or an empty string. Proxies can't notice that."""
@@ -113,14 +119,25 @@ class State:
 
 
 def dump_entries(entries: Iterable[Entry]) -> list[dict[str, Any]]:
-    """Return entries for JSON. This is several times as fast as ``asdict``."""
-    return [vars(each) | {"ports": list(map(vars, each.ports))} for each in entries]
+    """Return entries for JSON, without their additions. This is several times as fast as ``asdict``."""
+    return [
+        {key: value for key, value in vars(each).items() if key != "member_ports"}
+        | {"ports": list(map(vars, each.ports))}
+        for each in entries
+    ]
+
+
+def dump_additions(entries: Iterable[Entry]) -> dict[str, dict[str, Any]]:
+    """Return the fields that 0.4.0 would refuse in an entry. It ignores unknown additions."""
+    return {
+        f"{each.cluster}/{each.full_name}": {"member_ports": each.member_ports} for each in entries if each.member_ports
+    }
 
 
 def parse_entries(listed: Sequence[Mapping[str, Any]], additions: Mapping[str, Mapping[str, Any]]) -> list[Entry]:
     """Create entries from parsed JSON. Raise an exception from DAMAGE.
 
-    Documents of 0.4.0 have some fields in ``additions``, by ``CLUSTER/NAMESPACE/NAME``.
+    Documents have some fields in ``additions``, by ``CLUSTER/NAMESPACE/NAME``.
     """
 
     def parse(entry: Mapping[str, Any]) -> Entry:
@@ -152,6 +169,7 @@ def create_state_object(state: State) -> Manifest:
     """Return the ConfigMap that ``parse_state`` reads."""
     content = {
         "entries": {cluster: dump_entries(listed) for cluster, listed in state.entries.items()},
+        "additions": dump_additions(each for listed in state.entries.values() for each in listed),
         "listeners": {"by_key": state.listeners.by_key, "closed": state.listeners.closed},
         "blocks": state.listeners.blocks,
         "imported": state.imported,

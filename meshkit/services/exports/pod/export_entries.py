@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
@@ -35,7 +35,7 @@ from meshkit.services.expose.planning import service_specs
 from meshkit.services.expose.planning.service_specs import detect_protocol
 from meshkit.services.expose.planning.site_configs import ENDPOINT_RANGES, ControllerSettings
 from meshkit.services.expose.pod.proxy_names import EXPORT_SEPARATOR, SERVICE_LABEL
-from meshkit.services.expose.pod.proxy_view import get_hostname, is_within
+from meshkit.services.expose.pod.proxy_view import VALID_PORTS, get_hostname, is_within
 
 ALLOWED_ANNOTATION = "meshkit.dev/allow-namespaces"
 CLUSTERS_ANNOTATION = "meshkit.dev/clusters"
@@ -91,16 +91,17 @@ def create_entry(
     if len(members) > service_specs.MAX_MEMBERS:
         text = f"a headless Service can have {service_specs.MAX_MEMBERS} pods; scale it down, or give it a cluster IP"
         raise RefusedError("TooLarge", text)
+    ports = [
+        _create_port(port, target=_find_target(spec, port, stateful_sets, slices) if is_headless else 0)
+        for port in spec["ports"]
+    ]
     return Entry(
         cluster=settings.site.datacenter,
         namespace=namespace,
         name=metadata["name"],
         created=metadata["creationTimestamp"],
         type=HEADLESS if is_headless else CLUSTER_SET_IP,
-        ports=[
-            _create_port(port, target=_find_target(spec, port, stateful_sets, slices) if is_headless else 0)
-            for port in spec["ports"]
-        ],
+        ports=ports,
         properties={key: spec[key] for key in PROPERTIES if key in spec},
         labels=_read_labels(export),
         annotations=_read_metadata(export, "exportedAnnotations"),
@@ -110,6 +111,7 @@ def create_entry(
         allowed_ranges=_read_ranges(annotations),
         keeps_failing_pods=annotations.get(AVOID_ANNOTATION) == "false",
         has_manual_endpoints=not spec.get("selector"),
+        member_ports=_find_member_ports(members, ports, slices),
     )
 
 
@@ -125,9 +127,11 @@ def refresh(settings: ControllerSettings, entry: Entry, export: Manifest, servic
         ranges = _read_ranges(annotations)
         entry = replace(entry, allowed_ranges=[each for each in entry.allowed_ranges if each in ranges])
     entry = replace(entry, has_manual_endpoints=not service["spec"].get("selector"))
-    current = _list_members(*find_pods(service, found))
+    stateful_sets, slices = find_pods(service, found)
+    current = _list_members(stateful_sets, slices)
     known_first = sorted(current, key=lambda name: name not in entry.members)
-    return replace(entry, members={name: current[name] for name in sorted(known_first[: len(entry.members)])})
+    members = {name: current[name] for name in sorted(known_first[: len(entry.members)])}
+    return replace(entry, members=members, member_ports=_find_member_ports(members, entry.ports, slices))
 
 
 def _check_service(spec: Manifest) -> None:
@@ -264,6 +268,30 @@ def _list_members(stateful_sets: Sequence[Manifest], slices: Sequence[Manifest])
     return {name: members[name] for name in sorted(members) if DNS_LABEL.fullmatch(name)}
 
 
+def _find_member_ports(
+    members: Collection[str], ports: Sequence[Port], slices: Sequence[Manifest]
+) -> dict[str, dict[str, int]]:
+    """Return the numbers of the members' endpoints that differ from the ports' targets, by hostname and port name."""
+    targets = {port.name: port.target for port in ports if port.protocol == "TCP"}
+    listed = [(each, found.get("ports") or ()) for found in slices for each in found.get("endpoints") or ()]
+    numbers: dict[tuple[str, str], int] = {}
+    for endpoint, own_ports in sorted(listed, key=lambda pair: _rank_endpoint(pair[0])):
+        for port in own_ports:
+            if port.get("name", "") in targets and (port.get("port") or 0) in VALID_PORTS:
+                numbers.setdefault((get_hostname(endpoint), port.get("name", "")), port["port"])
+    differing: dict[str, dict[str, int]] = {}
+    for (hostname, name), number in sorted(numbers.items()):
+        if hostname in members and number != targets[name]:
+            differing.setdefault(hostname, {})[name] = number
+    return differing
+
+
+def _rank_endpoint(endpoint: Manifest) -> tuple[bool, bool, list[str]]:
+    """Return a key that puts the proxies' choice first, because a Service can list a member's old and new pod."""
+    is_unready = get_value(endpoint, "conditions.ready") is False
+    return is_unready, bool(get_value(endpoint, "conditions.terminating")), endpoint["addresses"]
+
+
 T = TypeVar("T")
 
 
@@ -398,9 +426,10 @@ def _group_ports(entries: Sequence[Entry], ports: Sequence[Port]) -> list[Part]:
 def _merge_members(entries: Sequence[Entry], ports: Sequence[Port]) -> Iterator[Part]:
     """Yield the members with their pods' ports, which the clients of a headless Service use."""
     for entry in entries:
-        names = {port.target: port.name for port in match_ports(entry, ports).values() if port.target}
-        if exposed := tuple(ExposedPort(name, number, "tcp") for number, name in names.items()):
-            for hostname in entry.members:
+        served = match_ports(entry, ports).values()
+        for hostname in entry.members:
+            names = {entry.get_target(hostname, port): port.name for port in served}
+            if exposed := tuple(ExposedPort(name, number, "tcp") for number, name in names.items() if number):
                 yield Part((Source(entry.cluster),), exposed, member=f"{hostname}.{entry.cluster}")
 
 

@@ -1,7 +1,7 @@
 """Write a cluster's imports and the conditions of its exports. Nothing is written that is already up to date.
 
 Pods find an imported Service through a Service that selects the proxies, a ServiceImport, and an EndpointSlice for each
-serving cluster.
+serving cluster. Members whose pods have other port numbers get further slices.
 
 No team may delay the others. So a refused object affects only its Service, a namespace gets a limited number of writes
 in each pass, and a namespace whose writes time out is left alone for a while.
@@ -132,7 +132,7 @@ def _create_import_status(merged: MergedService) -> Manifest:
 
 
 def _create_slices(merged: MergedService, addresses: Addresses) -> Iterator[Manifest]:
-    """Yield an EndpointSlice for each serving cluster. It lacks the label with which local Services would use it."""
+    """Yield each serving cluster's EndpointSlices. They lack the label with which local Services would use them."""
     exposure = merged.exposure
     for entry in (each for each in merged.entries if each.cluster in exposure.datacenters):
         labels = {
@@ -140,20 +140,28 @@ def _create_slices(merged: MergedService, addresses: Addresses) -> Iterator[Mani
             "multicluster.kubernetes.io/source-cluster": entry.cluster,
             "endpointslice.kubernetes.io/managed-by": "meshkit.dev",
         }
-        carried = match_ports(entry, merged.ports)
-        found = _create(
-            "EndpointSlice",
-            f"meshkit.{entry.name}.{entry.cluster}",
-            entry.namespace,
-            labels,
-            addressType="IPv4",
-            ports=[
-                _describe_port(port, own.target or own.port) for port, own in carried.items() if port.protocol == "TCP"
-            ],
-            endpoints=list(_list_endpoints(exposure, entry, addresses)),
-        )
-        found["metadata"]["annotations"] = {DIGEST: create_digest(found)}
-        yield found
+        carried = {port: own for port, own in match_ports(entry, merged.ports).items() if port.protocol == "TCP"}
+        for name, endpoints in _group_endpoints(entry, _list_endpoints(exposure, entry, addresses)).items():
+            hostname = endpoints[0].get("hostname", "") if endpoints else ""
+            ports = [_describe_port(port, entry.get_target(hostname, own) or own.port) for port, own in carried.items()]
+            found = _create(
+                "EndpointSlice", name, entry.namespace, labels, addressType="IPv4", ports=ports, endpoints=endpoints
+            )
+            found["metadata"]["annotations"] = {DIGEST: create_digest(found)}
+            yield found
+
+
+def _group_endpoints(entry: Entry, endpoints: Iterable[Manifest]) -> dict[str, list[Manifest]]:
+    """Return the endpoints by the names of their slices, because all endpoints of a slice have the same ports.
+
+    The usual slice comes last, so that a running member joins another one before it leaves, and stays in DNS.
+    """
+    usual = f"meshkit.{entry.name}.{entry.cluster}"
+    groups: dict[str, list[Manifest]] = {}
+    for each in endpoints:
+        numbers = entry.member_ports.get(each.get("hostname", ""))
+        groups.setdefault(f"{usual}.{create_digest(numbers)}" if numbers else usual, []).append(each)
+    return {name: groups[name] for name in sorted(groups, reverse=True)} or {usual: []}
 
 
 def _list_endpoints(exposure: SharedExposure, entry: Entry, addresses: Addresses) -> Iterator[Manifest]:
