@@ -12,14 +12,14 @@ from meshkit.clusters.backends.client_protocols import Ref
 EXPOSE = [{"service": f"db-{name}"} for name in NAMES]
 
 
-def create_values(name, replicas):
-    spec = {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 5432}]}
+def create_values(name, replicas, port=5432, target=5432):
+    spec = {"clusterIP": "None", "selector": {"app": name}, "ports": [{"port": 5432, "targetPort": target}]}
     service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
-    return {"more": [service, create_stateful_set(name, replicas)]}
+    return {"more": [service, create_stateful_set(name, replicas, port=port)]}
 
 
-def scale(replicas):
-    return {name: create_values(f"db-{name}", replicas) for name in NAMES}
+def scale(replicas, **ports):
+    return {name: create_values(f"db-{name}", replicas, **ports) for name in NAMES}
 
 
 @pytest.fixture
@@ -54,6 +54,20 @@ def test_scaling_rollback_and_delete_update_members(fleet):
     assert list_names(fleet) == ["db-eks-0", "db-gke-0"]
     fleet.run("deploy delete backend --yes")
     assert (list_names(fleet), fleet.world.state.identity().federation.exposures) == ([], ())
+
+
+@pytest.mark.parametrize(("old", "new"), [("sql", "sql"), (5432, 6432)])
+def test_old_port_stays_until_rollout_ends(fleet, old, new):
+    def list_ports():
+        found = fleet.world.clusters["aks"].find(Ref("EndpointSlice", "meshkit-db-eks", "shop"))
+        return [each["port"] for each in found["ports"]]
+
+    fleet.deploy("1", valuesByCluster=scale(1, target=old))
+    seen = []
+    fleet.helm.before_change = lambda _: seen.append(list_ports())
+    fleet.deploy("1", valuesByCluster=scale(1, port=6432, target=new))
+    assert seen == [[5432, 6432]] * len(NAMES)
+    assert list_ports() == [6432]
 
 
 def test_failed_rollout_keeps_old_members(fleet):

@@ -85,6 +85,32 @@ def test_callers_use_ports_of_pods(db):
     assert "bare-1_bare.7001" in db.read_ports()
 
 
+@pytest.mark.parametrize("port", [{"name": "db", "port": 1}, {"port": 1}, {"port": 5432}])
+@pytest.mark.parametrize("is_exposed", [True, False])
+def test_expose_in_rolling_update_has_old_and_new_port(db, port, is_exposed):
+    db.put(ports=[port | {"targetPort": "sql"}])
+    if is_exposed:
+        db.run(EXPOSE)
+    db.scale(2, port=6432)
+    old = db.eks.find(Ref("Pod", "db-0", "shop"))
+    old["spec"]["containers"] = create_stateful_set("db", 2)["spec"]["template"]["spec"]["containers"]
+    db.eks.put(old)
+    db.run(EXPOSE)
+    assert db.read_ports().keys() >= {"db-0_db.5432", "db-1_db.6432"}
+    assert json.loads(db.run(f"{EXPOSE} -o json").out)["changes"] == []
+    db.scale(2, port=6432)
+    db.run(f"{EXPOSE} --port 6432 --yes")
+    assert db.read_ports().keys() == {"db-0_db.6432", "db-1_db.6432"}
+
+
+def test_expose_after_rolling_update_finds_port_by_its_name(db):
+    db.put(ports=[{"name": "db", "port": 1, "targetPort": "sql"}, {"name": "private", "port": 2}])
+    db.run(f"{EXPOSE} --port 1")
+    db.scale(2, port=6432)
+    db.run(EXPOSE)
+    assert db.aks.find(SLICE)["ports"] == [{"name": "port-5432", "port": 5432}, {"name": "db", "port": 6432}]
+
+
 @pytest.mark.parametrize("command", [EXPOSE, "federate"])
 def test_scaling_keeps_ports_of_other_members(db, command):
     db.run(EXPOSE)

@@ -86,29 +86,41 @@ class HeadlessService:
                 text = f"{count} pods of the headless Service {self.name} have the hostname {name}"
                 raise UsageError(text, f"give each pod its own hostname, {plain}", scope=scope)
 
-    def list_ports(self, numbers: Sequence[int], scope: str) -> tuple[ExposedPort, ...]:
-        """Return the pods' ports, which the clients of a headless Service use. ``numbers`` select or add ports."""
+    def list_ports(self, numbers: Sequence[int], scope: str, kept: Iterable[int] = ()) -> tuple[ExposedPort, ...]:
+        """Return the pods' ports, which the clients of a headless Service use. ``numbers`` select or add ports.
+
+        During a rolling update, a port can have several numbers. That of new pods gets the port's name.
+        ``kept`` are further numbers, which select nothing.
+        """
         listed = self.service["spec"].get("ports") or ()
         tcp = [port for port in listed if port.get("protocol", "TCP") == "TCP"]
         if not numbers and (len(tcp) < len(listed) or not tcp):
             why = "a port that isn't TCP, which the mesh can't carry" if listed else "no ports"
             hint = " ".join(f"--port {port['port']}" for port in tcp) or "--port PORT"
             raise UsageError(f"Service {self.name} has {why}", f"name the pods' TCP ports: {hint}", scope=scope)
-        used = [port for port in tcp if not numbers or port["port"] in numbers or self._find_target(port) in numbers]
+        used = [port for port in tcp if not numbers or {port["port"], *self._list_targets(port)} & {*numbers}]
         names: dict[int, str] = {}
         for port in used:
-            if not (target := self._find_target(port)):
+            if not (targets := self._list_targets(port)):
                 text = f"no pod of Service {self.name} has a port with the name {port['targetPort']}"
                 first = "correct the name" if self.stateful_sets or self.pods else "create the StatefulSet first"
                 raise UsageError(text, f"{first}, or use a number as targetPort", scope=scope)
-            names.setdefault(target, port.get("name") or "")
-        service_ports = {port["port"] for port in used}
-        for number in numbers:
-            if number not in service_ports:
-                names.setdefault(number, "")
+            names.setdefault(targets[0], port.get("name") or "")
+        running = (number for port in used for number in self._list_targets(port))
+        added = {*numbers} - {port["port"] for port in used}
+        for number in (*running, *added, *kept):
+            names.setdefault(number, "")
         if len(names) > 1:
             names = {number: name or f"port-{number}" for number, name in names.items()}
         return tuple(ExposedPort(names[number], number, "tcp") for number in sorted(names))
+
+    def extend_ports(self, exposed: Sequence[ExposedPort], scope: str) -> tuple[ExposedPort, ...]:
+        """Return the exposed ports (default: all) with their new numbers, which a name finds after the last old pod."""
+        numbers = [each.port for each in exposed]
+        names = {each.name for each in exposed if each.name}
+        listed = self.service["spec"].get("ports") or ()
+        named = (port["port"] for port in listed if port.get("name") in names and port.get("protocol", "TCP") == "TCP")
+        return self.list_ports([*numbers, *named], scope, kept=numbers)
 
     def _list_own(self) -> list[Manifest]:
         return service_specs.select_owners(self.service, self.stateful_sets)
@@ -116,10 +128,13 @@ class HeadlessService:
     def _has_name(self, pod: Manifest) -> bool:
         return bool(pod["spec"].get("hostname")) and pod["spec"].get("subdomain") == self.name
 
-    def _find_target(self, port: Manifest) -> int:
-        """Return the number of a port in the pods, or 0 if no pod has the port's name."""
+    def _list_targets(self, port: Manifest) -> list[int]:
+        """Return the numbers of a port in the templates, and then in the pods that have the port's name."""
         templates = [each["spec"]["template"] for each in self.stateful_sets]
-        return service_specs.find_target(port, (*templates, *self.pods))
+        if fixed := service_specs.find_target(port, ()):
+            return [fixed]
+        numbers = (service_specs.find_target(port, [each]) for each in (*templates, *self.pods))
+        return [number for number in numbers if number]
 
 
 def read_problems(context: Context, exposure: Exposure) -> dict[str, str] | None:

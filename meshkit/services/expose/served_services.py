@@ -222,7 +222,7 @@ def apply_headless(
         raise UsageError(text, "remove --protocol, --overflow-on and the options for JWTs")
     _check_range(request.ports)
     service.check(scope)
-    ports = service.list_ports(request.ports or [port.port for port in new.ports], scope)
+    ports = service.list_ports(request.ports, scope) if request.ports else service.extend_ports(new.ports, scope)
     hostnames = service.update(new.hostnames) if keeps_absent else service.list_hostnames()
     return with_members(context.federation.exposures, replace(new, headless=True, ports=ports), hostnames)
 
@@ -238,12 +238,20 @@ def with_members(known: Sequence[Exposure], exposure: Exposure, hostnames: Seque
     return assign_member_ports(known, replace(exposure, members=tuple(map(Member, hostnames))))
 
 
-def refresh_members(context: Context, exposure: Exposure, known: Sequence[Exposure]) -> Exposure:
-    """Return an exposure with its current members. If that fails, report it and keep the stored ones."""
+def refresh_members(
+    context: Context, exposure: Exposure, known: Sequence[Exposure], *, with_ports: bool = False
+) -> Exposure:
+    """Return an exposure with its current members. If that fails, report it and keep the stored ones.
+
+    ``with_ports`` also replaces the ports with all that the Service has in its pods and their templates.
+    """
     place = exposure.servers[0]
     try:
         service = headless_members.read_service(context.kube[place.datacenter], place.namespace, exposure.service)
-        return with_members(known, exposure, service.update(exposure.hostnames)) if service else exposure
+        if not service:
+            return exposure
+        ports = service.list_ports((), str(place)) if with_ports else exposure.ports
+        return with_members(known, replace(exposure, ports=ports), service.update(exposure.hostnames))
     except MeshkitError as error:
         context.observe(Note(f"keeps the members of {exposure.hostname}: {error.text}", str(place)))
         return exposure

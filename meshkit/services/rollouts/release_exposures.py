@@ -290,7 +290,7 @@ def derive_headless(link: MeshLink, release: Release, entry: Expose, targets: Ma
     new = replace(
         old,
         sources=(Source(datacenter),),
-        ports=service.list_ports((), datacenter),
+        ports=service.list_ports((), datacenter, kept=[port.port for port in old.ports]),  # for the old pods
         allowed=tuple(entry.allowed or ()),
         release=release.name,
         headless=True,
@@ -337,13 +337,13 @@ def describe_headless_changes(context: Context, old: Exposure | None, new: Expos
 
 
 def settle_headless(context: Context, exposure: Exposure, objects: Mapping[str, Sequence[Manifest]]) -> Exposure:
-    """Return an exposure with the members after a rollout, or without its source if the release has no such Service."""
+    """Return an exposure with the members and ports after a rollout, or without its source if the Service is gone."""
     datacenter = exposure.datacenters[0]
     if datacenter not in objects:
         return exposure
     if not is_headless(rendered_objects.get_services(objects[datacenter]).get(exposure.service)):
         return replace(exposure, sources=())
-    return served_services.refresh_members(context, exposure, context.federation.exposures)
+    return served_services.refresh_members(context, exposure, context.federation.exposures, with_ports=True)
 
 
 def describe_changes(old: Exposure | None, new: Exposure) -> Iterator[str]:
