@@ -94,8 +94,8 @@ class Flow:
 
     def give_up(self, reason: Reason) -> None:
         """Finish without the other relay's answer. The lane can carry no further stream."""
-        if not self._final:
-            self._write(frames.RESET, reason.encode())
+        final = self._final or (frames.RESET, reason.encode())
+        self._write(*final)
         if self.kept.size or not self._final:
             self.reason = self.reason or reason
         self._output = None
@@ -114,7 +114,8 @@ class Flow:
     def confirm(self) -> None:
         """Send CREDIT. Call this soon after ``needs_confirmation`` is set, because it also shows that a lane works."""
         self.needs_confirmation = False
-        self._granted = max(self._granted, self.received - self.unread.size + self._window)
+        if not self._final:  # after a refusal, the caller's bytes must fit into another pod's first window
+            self._granted = max(self._granted, self.received - self.unread.size + self._window)
         self._write(frames.CREDIT, POSITIONS.pack(self.received, self._granted))
 
     def detach(self) -> None:
@@ -276,6 +277,7 @@ class ServingFlow(Flow):
     def open(self) -> None:
         """Report that the application has accepted the connection."""
         self.is_open = True
+        self.needs_confirmation = True  # the caller has kept its bytes in spite of any earlier CREDIT
         self._write(frames.OPENED)
 
     def give_up(self, reason: Reason) -> None:
@@ -297,7 +299,8 @@ class StreamTable(Generic[Item]):
         self.instance = instance
         self.streams: dict[tuple[str, bytes], Item] = {}
         self._flows: dict[tuple[str, bytes], ServingFlow] = {}
-        self._tombstones = OrderedDict[tuple[str, bytes], None]()
+        self._tombstones: dict[str, OrderedDict[bytes, None]] = {}
+        self._tombstone_count = 0
 
     def find(self, identity: str, request: Request, create: Callable[[ServingFlow], Item]) -> Item | None:
         """Return the stream that a request resumes, or a new one. Return None if the answer must be UNKNOWN."""
@@ -305,7 +308,7 @@ class StreamTable(Generic[Item]):
         if flow := self._flows.get(name):
             return self.streams[name] if request.turn > flow.turn else None
         may_be_elsewhere = request.turn and request.instance != self.instance
-        if request.is_known or may_be_elsewhere or name in self._tombstones:
+        if request.is_known or may_be_elsewhere or request.stream_id in self._tombstones.get(identity, ()):
             return None
         flow = ServingFlow()
         self.streams[name] = create(flow)
@@ -318,6 +321,12 @@ class StreamTable(Generic[Item]):
         del self.streams[name]
         flow = self._flows.pop(name)
         if flow.turn or flow.was_abandoned:
-            self._tombstones[name] = None
-            if len(self._tombstones) > MAX_TOMBSTONES:
-                self._tombstones.popitem(last=False)
+            self._add_tombstone(identity, stream_id)
+
+    def _add_tombstone(self, identity: str, stream_id: bytes) -> None:
+        """Remember a stream. The identity with the most loses its oldest, so that its flood displaces no other's."""
+        self._tombstones.setdefault(identity, OrderedDict())[stream_id] = None
+        if self._tombstone_count < MAX_TOMBSTONES:
+            self._tombstone_count += 1
+        else:
+            max(self._tombstones.values(), key=len).popitem(last=False)
