@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -98,6 +99,8 @@ class Program:
     """Whether the ConfigMap has a fixed name. A process then keeps the archive with which it has started."""
     is_nested: bool = False
     """Whether to compress the files together. Only a mounted program can do that."""
+    omits_docstrings: bool = False
+    """Whether to empty the docstrings, so that a large program fits into the annotation of ``kubectl apply``."""
 
     @property
     def archive(self) -> bytes:
@@ -167,6 +170,8 @@ class Program:
         """Return the archive's files by name."""
         matched = (*_read_modules((LOG, *self.files)), *_read_libraries(self.libraries))
         found = {name: content for name, content in matched if not self._is_excluded(name)}
+        if self.omits_docstrings:
+            found = {name: remove_docstrings(content) for name, content in found.items()}
         for package in {parent for name in found for parent in PurePosixPath(name).parents[:-1]}:
             found.setdefault(f"{package}/__init__.py", b"")
         start = KEEP_OPEN if self.is_updated_in_place else ""
@@ -175,6 +180,21 @@ class Program:
 
     def _is_excluded(self, name: str) -> bool:
         return any(fnmatchcase(name, pattern) for pattern in self.excluded)
+
+
+TRIPLE_QUOTED = re.compile(rb'(?P<indent>^ *)?""".*?"""', re.MULTILINE | re.DOTALL)
+
+
+def remove_docstrings(source: bytes) -> bytes:
+    """Empty the triple-quoted strings that start a line. Keep the line numbers, which the logs of bugs contain.
+
+    The module ``ast`` would delay each command that compares a program's digest.
+    """
+
+    def replace(found: re.Match[bytes]) -> bytes:
+        return found[0] if found["indent"] is None else found["indent"] + b'""' + b"\n" * found[0].count(b"\n")
+
+    return TRIPLE_QUOTED.sub(replace, source)
 
 
 def _read_modules(patterns: Sequence[str]) -> Iterator[tuple[str, bytes]]:

@@ -144,6 +144,7 @@ PROGRAM = Program(
     ),
     is_updated_in_place=True,
     is_nested=True,
+    omits_docstrings=True,
 )
 
 

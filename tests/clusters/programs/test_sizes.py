@@ -1,14 +1,17 @@
 """Test that programs and charts leave a quarter of Kubernetes' size limits free."""
 
+import ast
 import base64
 import gzip
 import json
+from dataclasses import replace
 
 import pytest
 
 from charts import rendering
 from fakes.federation import described
 from meshkit.base.model.exposure import Place
+from meshkit.clusters.programs import zip_archives
 from meshkit.mesh.keeper.keeper_program import KEEPER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import export_objects
@@ -34,6 +37,23 @@ def test_rendered_objects_leave_room_in_annotation_of_kubectl_apply():
     proxies = proxy_objects.create_objects(federation, federation.primary, Place("aks", "shop"))
     for each in (*proxies, *export_objects.create_all(federation, federation.primary)):
         assert len(json.dumps(each)) < USABLE * ANNOTATION_BYTES, each["metadata"]["name"]
+
+
+def describe_code(source):
+    """Return the syntax tree without the texts of docstrings, and the line of each statement."""
+    tree = ast.parse(source)
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            node.value.value = ""
+    return ast.dump(tree), [node.lineno for node in ast.walk(tree) if isinstance(node, ast.stmt)]
+
+
+def test_program_without_docstrings_has_same_code_and_line_numbers():
+    short = zip_archives.read(proxy_objects.PROGRAM.archive)
+    complete = zip_archives.read(replace(proxy_objects.PROGRAM, omits_docstrings=False).archive)
+    assert short != complete
+    for name, source in complete.items():
+        assert describe_code(short[name]) == describe_code(source), name
 
 
 @pytest.mark.parametrize("chart", rendering.NAMES)
