@@ -87,9 +87,7 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
     context, chosen, unread_exports = select_services(context, service)
     names = {each.traffic_name for each in chosen}
     callers = {place for each in chosen for place in each.callers}
-    # Only the serving proxies see that a server has reset a TCP connection.
-    servers = {place for each in chosen for place in each.servers if any(port.protocol == "tcp" for port in each.ports)}
-    meters = {place: Meter() for place in sorted(callers | servers)}
+    meters = {place: Meter() for place in sorted(callers)}
     if meters:
         caller.say(f"counting requests for {format_duration(window_s)}")
     first = _sample(context, meters)
@@ -101,7 +99,7 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         context.clock.sleep(min(left_s, SAMPLE_STEP_S))
         last = _sample(context, meters)
     flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
-    missing = {place: reason for place, reason in (first | last).items() if place in callers}
+    missing = first | last
     missing |= {place: error.text for place, error in unread_exports.items()}
     if not flows:
         denials.require_none((f"the traffic of {place}", reason) for place, reason in sorted(missing.items()))

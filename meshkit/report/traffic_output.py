@@ -52,11 +52,10 @@ def format_flow(flow: Flow) -> tuple[str, ...]:
 
 
 def describe_resets(report: TrafficReport) -> list[str]:
-    """Return a sentence for each flow with resets. It has the total too, because a single reset can lose data."""
+    """Return a sentence for each flow with resets. It has the total too, because resets are rare."""
     return [
-        f"{flow.service}:{flow.port} from {flow.source} to {flow.destination}: connections that were reset or cut, "
-        f"but seemed to end normally: {flow.window.resets} during the measurement, {flow.total.resets} since the "
-        "proxies started"
+        f"{flow.service}:{flow.port} from {flow.source} to {flow.destination}: connections that ended with a reset: "
+        f"{flow.window.resets} during the measurement, {flow.total.resets} since the proxies started"
         for flow in report.flows
         if flow.window.resets or flow.total.resets
     ]

@@ -1,4 +1,4 @@
-"""Test meshkit traffic, from Envoy's counters to the output."""
+"""Test meshkit traffic, from the counters of Envoy and the relay to the output."""
 
 import json
 from functools import partial
@@ -8,7 +8,6 @@ import pytest
 from fakes.proxies import FakeProxies
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod import traffic_counters
-from meshkit.services.expose.pod.envoy_lines import Endings
 from meshkit.services.expose.pod.proxy_view import View
 from meshkit.ui.cluster_readers import TrafficReader
 
@@ -21,13 +20,13 @@ def protocol():
 
 
 @pytest.fixture
-def cut():
-    """Return the proxies' counts of cut connections."""
+def tallies():
+    """Return the counters of each relay in aks."""
     return {}
 
 
 @pytest.fixture
-def exposed(world, meshkit, cut, protocol):
+def exposed(world, meshkit, tallies, protocol):
     """Expose a service with steady traffic, and return a context from before that."""
     context = world.context()
     runner.run(context)
@@ -40,7 +39,8 @@ def exposed(world, meshkit, cut, protocol):
         stats = {key: round(rate * now) for key, rate in RATES.items()} | {"upstream_rq_time": [(70.5, 50 * now)]}
         stats = {f"cluster.to.backend.8080.eks.{key}": value for key, value in stats.items()}
         status = json.loads(read_status(namespace, "/status")[1])
-        page = traffic_counters.create_page(View(fake.read(name, namespace)), status, stats, Endings(cut=cut))
+        relay = {"uptime_s": 0, "tallies": tallies if name == "aks" else {}, "events": {}}
+        page = traffic_counters.create_page(View(fake.read(name, namespace)), status, stats, relay)
         return 200, json.dumps(page | {"clock_s": now})
 
     for name, cluster in world.clusters.items():
@@ -82,14 +82,15 @@ def test_page_finds_a_later_exposure(world, exposed):
 
 
 @pytest.mark.parametrize("protocol", ["tcp"])
-def test_resets_of_servers_count_for_their_callers(meshkit, cut):
-    cut["from.backend.8080.aks"] = 1
+def test_resets_come_from_the_calling_relays(meshkit, tallies):
+    tallies["to.backend.8080.eks"] = {"requests": 5, "errors": 1, "resets": 3, "open": 0}
     flows = json.loads(meshkit("traffic", "-o", "json").out)["flows"]
     assert [(each["from"], each["total"]["errors"], each["total"]["resets"]) for each in flows] == [
-        ("aks", 2, 2),  # each of the two serving pods has seen one
+        ("aks", 2, 6),  # the sums of the two calling pods
         ("eks", 0, 0),
     ]
-    assert "backend:8080 from aks to eks: connections that were reset or cut" in meshkit("traffic").out
+    text = "backend:8080 from aks to eks: connections that ended with a reset: 0 during the measurement, 6 since"
+    assert text in meshkit("traffic").out
 
 
 def change_flows(cluster, change):

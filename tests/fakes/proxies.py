@@ -44,7 +44,6 @@ class FakeProxies:
                 "exports": {},
                 "flows": [],
                 "served": [],
-                "cut": [],
                 "avoided_pods": {},
             },
         }

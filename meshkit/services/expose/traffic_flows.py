@@ -23,7 +23,7 @@ class Counts:
     received_bytes: int = 0
     times_ms: Counter[float] = field(default_factory=Counter, repr=False)
     resets: int = 0
-    """The TCP connections that were reset or cut, which the other end saw as a normal end."""
+    """The TCP connections that were open, and ended with a reset."""
     abandoned: int = 0
     """The requests whose callers left before a response. ``requests`` doesn't include them."""
 
@@ -98,7 +98,7 @@ class Flow:
     received_bytes_per_second: float | None = None
     estimated_monthly_usd: float | None = None
     is_supplement: bool = False
-    """Whether this is only what serving or unready proxies have counted for the callers."""
+    """Whether this is only what unready proxies have counted."""
 
     @property
     def key(self) -> tuple[str, int, str, str]:

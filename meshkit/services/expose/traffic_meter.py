@@ -1,8 +1,8 @@
 """Measure the traffic of exposed Services: read the proxies' counters repeatedly, and turn increases into rates.
 
-A ``Sample`` has the counters of all proxies in a namespace, which are totals since each Envoy's start. A ``Meter``
-subtracts each pod's previous reading, so that pods can start, restart and end during a measurement. The result is a
-``Flow`` for each calling datacenter, port and serving datacenter.
+A ``Sample`` has the counters of all proxies in a namespace, which are totals since the start of each Envoy or, for
+TCP, of each relay. A ``Meter`` subtracts each pod's previous reading, so that pods can start, restart and end during a
+measurement. The result is a ``Flow`` for each calling datacenter, port and serving datacenter.
 """
 
 from __future__ import annotations
@@ -43,6 +43,12 @@ class Reading:
     exports: Mapping[str, str] = field(default_factory=dict)
     avoided_pods: Mapping[str, Sequence[AvoidedPod]] = field(default_factory=dict)
     open_requests: Mapping[str, int] = field(default_factory=dict)
+    relay_uptime_s: float | None = None
+    """None for proxies of 0.4.0, whose Envoy also counts TCP connections."""
+
+    def get_uptime_s(self, flow: Flow) -> float:
+        """Return the time since the start of the program that counts a flow."""
+        return self.relay_uptime_s if flow.protocol == "tcp" and self.relay_uptime_s is not None else self.uptime_s
 
 
 @dataclass(frozen=True)
@@ -93,7 +99,8 @@ class Meter:
             for pod, reading in sample.readings.items():
                 is_new = pod not in last.problems and reading.uptime_s <= seconds + START_S
                 before = self._known.get(pod) or (Reading(0, 0, ()) if is_new else reading)
-                totals = {flow.key: flow.total for flow in before.flows if before.uptime_s <= reading.uptime_s}
+                continued = (each for each in before.flows if before.get_uptime_s(each) <= reading.get_uptime_s(each))
+                totals = {flow.key: flow.total for flow in continued}
                 for flow in reading.flows:
                     increase = flow.total.subtract(totals.get(flow.key, Counts()))
                     increases[flow.key] = increases.get(flow.key, Counts()) + increase
@@ -142,20 +149,25 @@ def _is_running_unready(pod: Json) -> bool:
 def _keep_counters(reading: Reading) -> Reading:
     """Return an unready proxy's reading without its states, which don't apply to new connections."""
     flows = tuple(replace(each, state=READY, is_chosen=False, rtt_s=None, is_supplement=True) for each in reading.flows)
-    return Reading(reading.clock_s, reading.uptime_s, flows)
+    return Reading(reading.clock_s, reading.uptime_s, flows, relay_uptime_s=reading.relay_uptime_s)
 
 
 def _read_pod(context: Context, place: Place, pod: str, side: str) -> Reading:
     page = proxy_status.read_page(context, place, pod, "/traffic")
     try:
         flows = tuple(_parse_flow(place.datacenter, each) for each in page[side])
-        if side == "flows":
-            flows += tuple(replace(_parse_flow(each["from"], each), is_supplement=True) for each in page["cut"])
         exports = {key: str(state) for key, state in page["exports"].items()}
         avoided = {key: list(map(_parse_avoided_pod, each)) for key, each in page["avoided_pods"].items()}
         open_requests = {key: int(count) for key, count in page.get("open_requests", {}).items()}  # not in 0.4.0
-        clock_s = float(page["clock_s"])
-        return Reading(clock_s, float(page["uptime_s"]), flows, exports, avoided, open_requests=open_requests)
+        return Reading(
+            clock_s=float(page["clock_s"]),
+            uptime_s=float(page["uptime_s"]),
+            flows=flows,
+            exports=exports,
+            avoided_pods=avoided,
+            open_requests=open_requests,
+            relay_uptime_s=float(page["relay_uptime_s"]) if "relay_uptime_s" in page else None,
+        )
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
         raise UnreachableError(f"can't parse the counters of pod {pod}", scope=str(place)) from error
 

@@ -38,6 +38,21 @@ def test_requests_are_counted_once(samples, requests):
     assert (flow.window.requests, flow.requests_per_second) == (requests, requests / 2 / (len(samples) - 1))
 
 
+@pytest.mark.parametrize(
+    ("uptime_s", "relay_uptime_s", "expected"),
+    [(92, 1, {"http": 5, "tcp": 105}), (1, 92, {"http": 105, "tcp": 5})],
+    ids=["relay", "Envoy"],
+)
+def test_restart_affects_only_the_counters_of_its_program(uptime_s, relay_uptime_s, expected):
+    def create_flows(requests):
+        return tuple(Flow(name, 80, "aks", "eks", protocol=name, total=Counts(requests)) for name in expected)
+
+    meter = Meter()
+    meter.add(Sample(0, {"a": Reading(0, 90, create_flows(100), relay_uptime_s=90)}))
+    meter.add(Sample(2, {"a": Reading(2, uptime_s, create_flows(105), relay_uptime_s=relay_uptime_s)}))
+    assert {flow.protocol: flow.window.requests for flow in meter.get_flows()} == expected
+
+
 def test_one_sample_has_no_rate():
     assert measure([IDLE]).requests_per_second is None
 

@@ -6,8 +6,10 @@ import pytest
 
 from compatibility.surface import ROOT
 from meshkit.services.expose.pod import traffic_counters
-from meshkit.services.expose.pod.envoy_lines import Endings
+from meshkit.services.expose.pod.proxy_names import MEMORY
 from meshkit.services.expose.pod.proxy_view import View
+from meshkit.services.expose.pod.relay.relay_contract import Counters, Tally
+from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL
 
 STATS = {"upstream_rq_5xx": 1, "grpc.total": 9, "grpc.5": 4, "grpc.14": 3, "upstream_rq_time": [(2.5, 4), (72.5, 2)]}
 
@@ -18,7 +20,7 @@ def create_page(protocol, detail=""):
     stats = {f"cluster.to.web.80.eks.{name}": value for name, value in STATS.items()}
     assert all(re.search(traffic_counters.PATTERN, name) for name in stats)
     status = {"exports": {}, "imports": {"web.80": {"eks": found}}, "avoided_pods": {}}
-    return traffic_counters.create_page(view, status, stats, Endings())
+    return traffic_counters.create_page(view, status, stats, Counters(uptime_s=0, tallies={}, events={}))
 
 
 @pytest.mark.parametrize(("protocol", "errors", "is_timed"), [("http", 1, True), ("grpc", 3, True), ("tcp", 0, False)])
@@ -39,13 +41,27 @@ def test_metrics_are_documented_and_buckets_cumulative():
     assert [buckets[bound] for bound in ("0.001", "0.05", "0.075", "+Inf")] == ["0", "4", "6", "6"]
 
 
-def test_metrics_add_cut_connections_to_the_flow_of_their_caller():
+def test_tcp_ports_have_the_counters_of_the_relay():
     port = {"key": "db.5432", "name": "db", "port": 5432, "protocol": "tcp"}
     export = port | {"callers": {"a": "aks", "b": "eks"}, "jwt": None, "host": "db.example"}
     view = View({"datacenter": "eks", "imports": [port], "exports": [export]})
     found = {"state": "ready", "weight": 1, "rtt_s": 0.07, "detail": ""}
-    endings = Endings(cut={"from.db.5432.aks": 2, "from.db.5432.eks": 3, "to.db.5432.eks": 4})
     status = {"exports": {}, "imports": {"db.5432": {"eks": found}}, "avoided_pods": {}, "open": {}}
-    page = traffic_counters.create_page(view, status, {}, endings)
+    called = Tally(requests=9, errors=2, resets=4, sent_bytes=100, received_bytes=200, open=1)
+    tallies = {"to.db.5432.eks": called, "app.db.5432": called | {"resets": 7}}
+
+    page = traffic_counters.create_page(view, status, {}, Counters(uptime_s=0, tallies=tallies, events={}))
+
+    (flow,) = page["flows"]
+    assert [flow[name] for name in ("requests", "errors", "sent_bytes", "received_bytes")] == [9, 2, 100, 200]
+    assert [each["resets"] for each in page["served"]] == [7]
     text = traffic_counters.format_metrics("eks", page)
-    assert re.findall(r'resets_total{src_cluster="(\w+)".*} (\d+)', text) == [("eks", "7"), ("aks", "2")]
+    assert re.findall(r'resets_total{src_cluster="(\w+)".*} (\d+)', text) == [("eks", "4")]
+
+
+@pytest.mark.parametrize(
+    ("event", "limit"),
+    [(MEMORY_REFUSAL, MEMORY), ("cluster.to.db.5432.eks.upstream_cx_overflow", "to.db.5432.eks")],
+)
+def test_refusal_of_the_relay_is_a_reached_limit(event, limit):
+    assert list(traffic_counters.Refusals().add({event: 1})) == [limit]
