@@ -98,6 +98,9 @@ def capture(
     and one "out" connection. Round-trip times are those of TCP handshakes. With --sni, the output contains only
     connections that start during the capture, because the SNI is in their first packets.
 
+    The proxies of exposures and exports reuse their connections, and name only the serving namespace in the SNI. So a
+    client's new connection usually causes no handshake, and its packets count as "opened before the capture".
+
     \b
     Examples:
       meshkit capture aks

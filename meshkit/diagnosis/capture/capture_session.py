@@ -134,11 +134,18 @@ class CaptureSession:
             losses=losses,
             skipped=dict(table.skipped),
             forgotten=table.forgotten,
-            notes=tuple(notes),
+            notes=(*notes, *self._describe_hidden()),
             names=names or {},
             copies=table.copies,
             unmatched_errors=dict(table.unmatched_errors),
         )
+
+    def _describe_hidden(self) -> list[str]:
+        """Return a note if the pattern may have hidden wanted traffic, because proxies reuse their connections."""
+        if not self._sni or not self.table.opened_before:
+            return []
+        hidden = "the connections that opened before the capture, such as those that the proxies of exposures reuse"
+        return [f"--sni hides {hidden}: {self.table.opened_before:,}"]
 
     def _select(self, packet: Packet, connection: Connection | None) -> Sequence[Packet]:
         """Return the packets with a matching SNI. Keep a connection's first packets until its SNI is known."""

@@ -216,6 +216,7 @@ class Table:
         self.packets = 0
         self.bytes = 0
         self.forgotten = 0
+        self.opened_before = 0
         self.skipped: Counter[str] = Counter()
         self.first_ns: int | None = None
         self.last_ns = 0
@@ -308,6 +309,7 @@ class Table:
         if opens and len(self._ports) < MAX_PORTS:
             self._ports.add(found.destination_port)
         made = _create_connection(found, pod, by_client=by_client, from_begin=opens)
+        self.opened_before += not opens
         while len(self._connections) >= MAX_CONNECTIONS:
             self._forget(next(iter(self._ended or self._connections)))
         self._connections[key_of(made)] = made

@@ -133,6 +133,17 @@ def test_all_formats_give_the_same_connection(content: bytes) -> None:
     assert (result.packets, result.copies, result.notes) == (len(files.V4), 0, ())
 
 
+@pytest.mark.parametrize(("sni", "counts"), [("backend.*", ["1"]), ("", [])])
+def test_pattern_reports_the_open_connections_that_it_hides(sni: str, counts: list[str]) -> None:
+    reused = Wire(client_port=40001)
+    reused.send(10, "PA", b"request")
+    reused.send(80, "PA", b"answer", by_client=False)
+    session = CaptureSession("aks", sni)
+    for packet in (*WIRE.packets, *reused.packets):
+        session.take(packet)
+    assert [note.rpartition(": ")[2] for note in session.result().notes] == counts
+
+
 def test_name_in_second_segment_is_selected(tmp_path: Path) -> None:
     wire = Wire().handshake().say(80, record(hello(first=extension(51, bytes(1500)))))
     (tmp_path / "x").write_bytes(files.pcap(101, [(packet.time_ns, packet.data) for packet in wire.close(90).packets]))
