@@ -12,7 +12,7 @@ import pytest
 from expose.apps import CALLING, NGINX, SERVING, build_image, create_pod
 from federation.mesh import wait_for
 from pasting.shell import paste
-from tracing.processes import envoy_of
+from tracing.processes import envoy_of, frozen, program_at
 from verdict.breaking.base import list_proxies
 from verdict.shop import PORTS, Shop, create_service
 from verdict.views import Views, open_page
@@ -101,6 +101,19 @@ def test_status_names_proxy_whose_envoy_hangs_until_kubelet_restarts_it(shop, vi
     finally:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGCONT)
+    views.wait_for("status", lambda report: code not in report.codes)
+
+
+def test_status_names_proxy_whose_relay_hangs(shop, views):
+    code = "proxies_relay_silent"
+    pod = list_proxies(shop)[0]
+    pid = program_at(" relay ", pod["status"]["podIP"])
+    assert pid, "the pod has no relay"
+
+    with frozen(pid):
+        text = wait_for_warnings(views, "status", code)[code]
+    assert pod["metadata"]["name"] in text
+    paste_fix(shop, text)
     views.wait_for("status", lambda report: code not in report.codes)
 
 

@@ -38,15 +38,16 @@ def list_exposures(shop):
     return {each["name"]: each for each in json.loads(shop.run("expose list -o json").out)}
 
 
-def add_unready_proxy(monkeypatch, status, age_s=60):
-    """Add the pod ``bad`` to the calling proxies. Without a status, its Envoy is silent."""
+def add_unready_proxy(monkeypatch, status, age_s=60, others=()):
+    """Add the pod ``bad``, with the statuses of ``others`` of its containers. Without a status, its Envoy is silent."""
     read_objects = namespace_proxies._read_objects
     read_status = namespace_proxies._read_status
 
     def add_pod(*arguments):
         side = read_objects(*arguments)
         state = {"running": {"startedAt": (side.now - timedelta(seconds=age_s)).isoformat()}}
-        manifest = side.pods[0].manifest | {"status": {"containerStatuses": [{"name": "envoy", "state": state}]}}
+        containers = [{"name": "proxy", "state": state}, *others]
+        manifest = side.pods[0].manifest | {"status": {"containerStatuses": containers}}
         pod = replace(side.pods[0], name="bad", ready=False, manifest=manifest)
         return replace(side, pods=[*side.pods, pod]) if side.place.namespace == "web" else side
 
@@ -81,12 +82,21 @@ def test_avoided_pod_is_named_with_its_failures(shop, require_warning):
         ({"withdrawn": "can't reach eks"}, "proxies_not_ready", "can't reach eks.* -n web delete pod bad"),
         ({"withdrawn": "refuses", "reached_limits": [MEMORY]}, "proxies_memory_limit", "1Gi.* memoryLimit=2Gi"),
         (None, "proxies_envoy_silent", "pod bad.* -n web delete pod bad"),
+        ({"withdrawn": "silent", "unapplied": ["relay"]}, "proxies_relay_silent", "pod bad.* -n web logs bad -c relay"),
     ],
 )
 def test_withdrawn_proxy_is_warning_with_its_reason(monkeypatch, require_warning, status, code, pattern):
     add_unready_proxy(monkeypatch, status)
     problem = require_warning(code)
     assert re.search(pattern, f"{problem['text']}; {problem['fix']}")
+
+
+def test_withdrawn_proxy_is_explained_by_its_killed_relay(shop, monkeypatch):
+    killed = {"reason": "OOMKilled", "exitCode": 137, "finishedAt": shop.aks.clock().isoformat()}
+    relay = {"name": "relay", "restartCount": 3, "state": {"waiting": {}}, "lastState": {"terminated": killed}}
+    add_unready_proxy(monkeypatch, {"withdrawn": "the relay doesn't respond", "unapplied": ["relay"]}, others=[relay])
+    assert shop.trace() == ("degraded", "proxies_not_ready")
+    assert re.search("container relay .*memory", shop.cause["evidence"])
 
 
 def test_withdrawn_proxy_is_not_blamed_while_its_sibling_fails_too(shop, monkeypatch):
@@ -101,8 +111,9 @@ def test_failing_handshakes_are_warning(shop, require_warning):
     assert "aks/web with those in eks" in require_warning("proxies_handshakes_failing")["text"]
 
 
-def test_starting_envoy_is_not_silent(shop, monkeypatch):
-    add_unready_proxy(monkeypatch, None, age_s=2)
+@pytest.mark.parametrize("status", [None, {"unapplied": ["relay"]}], ids=["Envoy", "relay"])
+def test_starting_program_is_not_silent(shop, monkeypatch, status):
+    add_unready_proxy(monkeypatch, status, age_s=2)
     assert shop.trace() == ("healthy", None)
 
 

@@ -227,6 +227,7 @@ def test_problems_of_proxies_degrade_working_path(shop):
         "proxies_account_rejected": report_error("endpoints", "HTTP 403 for /apis", "proxies_account_rejected"),
         "proxies_object_missing": report_error("cache", f"Secret {CACHE} is missing", "proxies_object_missing"),
         "proxies_config_rejected": {"unapplied": ["listeners"]},
+        "proxies_relay_silent": {"unapplied": ["relay"]},
         "proxies_outdated": {"config": "old"},
         "proxies_certificate_expired": {"certificate_expires": "2000-01-01T00:00:00Z"},
     }.items():

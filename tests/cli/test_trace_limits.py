@@ -22,11 +22,17 @@ from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY
 )
 def test_limit_is_named_and_its_fix_raises_it(shop, status, code, words, raised):
     shop.status = status
-    shop.answer("source failed")
+    shop.answer("source relay_memory_limit" if code == "proxies_memory_limit" else "source failed")
     assert shop.trace(code=1) == ("broken", code)
     assert words in " ".join(shop.run("check", 1).out.split())
     shop.run(shop.cause["fix"].partition(": meshkit ")[2] + " --yes")
     assert raised.items() <= shop.read("aks", "web")["limits"].items()
+
+
+def test_silent_relays_explain_a_failed_request(shop):
+    shop.status = {"unapplied": ["relay"]}
+    shop.answer("source relay_unreachable", 503)
+    assert shop.trace(code=1) == ("broken", "proxies_relay_silent")
 
 
 def test_closed_connection_is_never_healthy(shop):

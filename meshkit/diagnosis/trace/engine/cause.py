@@ -230,7 +230,7 @@ FAMILIES: dict[str, tuple[str, ...]] = {
     "unreachable Service address": ("service_address_dead", "import_unreachable", "service_not_forwarded"),
     "missing proxy": ("source_sidecar_missing", "sidecar_missing", "proxies_missing"),
     "unready proxy": ("sidecar_down", "proxies_not_ready", "source_proxy_down"),
-    "hanging proxy": ("envoy_hangs", "proxies_envoy_silent"),
+    "hanging proxy": ("envoy_hangs", "proxies_envoy_silent", "proxies_relay_silent"),
     "rejected configuration": ("xds_rejected", "proxies_config_rejected"),
     "rejected ACL token": ("proxy_token_unknown", "proxies_token_rejected"),
     "connection limit": ("connection_limit", "proxies_connection_limit"),

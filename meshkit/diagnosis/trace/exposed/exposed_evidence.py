@@ -69,6 +69,8 @@ class Proxies:
     pages: Mapping[str, ProxyStatus] = field(default_factory=dict)
     silent: Sequence[str] = ()
     """The started pods whose Envoy doesn't respond."""
+    silent_relays: Sequence[str] = ()
+    """The started pods whose relay doesn't respond, or has not applied its settings."""
     instances: Sequence[Instance] | None = None
     intentions: Sequence[Manifest] | None = None
     isolation: Mapping[str, str] | None = None

@@ -316,7 +316,7 @@ LIMITS = frozenset({"proxies_connection_limit", "proxies_memory_limit"})
 
 
 def _explain_proxy_limits(subject: Subject) -> Conclusion | None:
-    """Read the proxies again, because their agents notice a refusal only at their next reading of Envoy's counters."""
+    """Read the proxies again, because their agents notice a refusal only at their next reading of the counters."""
     path = subject.evidence.path
     sides = namespace_proxies.read_places(subject.context, (path.caller, path.server))
     current = replace(subject.evidence, source=sides[path.caller], destination=sides[path.server])
@@ -331,7 +331,8 @@ def _explain_gateway_limits(subject: Subject) -> Conclusion:
                 text = f"since its start, pod {get_name(pod)} in {datacenter} has {refusal}"
                 return Conclusion(text, f"run more mesh gateways in {datacenter}, with --gateways")
     command = fill_placeholders(LOGS, {"kubectl": kubectl(subject.side.context, subject.side.place.namespace)})
-    return Conclusion("meshkit found no Envoy at a limit", f"find the closed connection in the proxies' log: {command}")
+    fix = f"find the closed connection in the proxies' log: {command}"
+    return Conclusion("meshkit found no proxy or gateway at a limit", fix)
 
 
 def _read_refusal(kube: Kube, pod: Manifest) -> str:
@@ -350,8 +351,8 @@ def _explain_exit(subject: Subject) -> Conclusion | None:
 
 
 def _explain_proxies(subject: Subject) -> Conclusion | None:
-    if subject.side.withdrawn:  # the proxy's own reason is more exact than its failed readiness probe
-        return None
+    if subject.side.withdrawn:  # only a crash is more exact than the proxy's own reason
+        return cluster_steps.explain_exit(subject.kube, [pod.manifest for pod in subject.side.pods if not pod.ready])
     return cluster_steps.explain_workload(
         subject.kube, Ref("Deployment", PROXY, subject.side.place.namespace), SELECTOR
     )
@@ -403,6 +404,7 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "proxies_envoy_silent": (_explain_delay,),
     "proxies_no_response": (_compare_callers, _explain_departure, _explain_arrival),
     "proxies_not_ready": (_explain_proxies,),
+    "proxies_relay_silent": (_explain_exit, _explain_delay),
     "requests_failing": (_explain_exit, _quote_application),
 }
 

@@ -178,7 +178,7 @@ def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str
 @FAILURES.add(
     "application_refuses",
     "connections to the exposed application are refused",
-    symptom="calls go to another datacenter; without one, requests get HTTP status 503 and TCP connections close",
+    symptom="calls go to another datacenter; without one, requests get HTTP status 503 and TCP connections are reset",
     evidence="a connection from the destination's proxy to the application is refused",
     fix="check that the pods listen on the target port at 0.0.0.0, and that no NetworkPolicy rejects the proxies: "
     "{kubectl} describe service {service}",

@@ -312,7 +312,7 @@ ACCESS = Causes[ExposedEvidence]("destination sidecar")
 @ACCESS.add(
     "exposure_denied",
     "intentions deny connections between the proxies of two namespaces",
-    symptom="requests get HTTP status 403, or go to another datacenter",
+    symptom="open connections are reset, and requests get HTTP status 403 or 503, or go to another datacenter",
     evidence="the intention in the destination's datacenter is missing or denies the connection",
     fix="allow the connection: meshkit allow {source} {destination}",
 )
@@ -360,7 +360,7 @@ def _detect_rejected_jwt(evidence: ExposedEvidence) -> Problems:
 @ACCESS.add(
     CONTINUES,
     "the path continues behind meshkit's proxies, where this trace can't follow it",
-    symptom="a problem of the other cluster appears as a closed connection or an error of a proxy",
+    symptom="a problem of the other cluster appears as a reset connection or an error of a proxy",
     evidence="the destination is an imported Service, and you can't read the federation or the serving namespace",
     fix="repeat the trace with access to the federation and the serving cluster",
     severity="note",

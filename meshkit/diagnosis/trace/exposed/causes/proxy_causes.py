@@ -15,7 +15,7 @@ from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod import status_page
-from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, PROXY
+from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, PROXY, RELAY_CONTAINER
 from meshkit.services.expose.proxy_namespaces import format_removal
 
 LIMITS = Causes[ExposedEvidence]("source sidecar")
@@ -24,7 +24,7 @@ LIMITS = Causes[ExposedEvidence]("source sidecar")
 @LIMITS.add(
     "proxies_connection_limit",
     "a calling proxy has reached its limit of connections to a port",
-    symptom="new TCP connections to this port close at once, and new requests get HTTP status 503",
+    symptom="new TCP connections to this port are reset at once, and new requests get HTTP status 503",
     evidence="the proxy is at the limit, or has refused a connection or request in the last minute",
     fix="close unused connections, or raise the limit: meshkit expose proxies {place} --set connections={value}",
 )
@@ -45,7 +45,7 @@ def _detect_connection_limit(evidence: ExposedEvidence) -> Problems:
     "proxies_memory_limit",
     "an exposure's proxy refuses new work to stay within its memory",
     symptom="new connections and requests to all ports of the proxy fail, and large HTTP/2 streams are reset",
-    evidence="Envoy's overload manager has acted in the last minute",
+    evidence="Envoy's overload manager has acted, or the relay has refused a connection, in the last minute",
     fix="raise the limit: meshkit expose proxies {place} --set memoryLimit={value}",
 )
 def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
@@ -54,8 +54,8 @@ def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
             if MEMORY in page["reached_limits"]:
                 limit = page["limits"]["memory_bytes"]
                 yield Problem(
-                    f"a proxy in {side.place} has refused connections or requests, because Envoy has used half of "
-                    f"its memory limit of {proxy_settings.format_bytes(limit)}",
+                    f"a proxy in {side.place} has refused connections or requests, because Envoy or the relay has "
+                    f"used about half of its memory limit of {proxy_settings.format_bytes(limit)}",
                     hop=hop,
                     severity="warning" if side.is_bypassed(pod) else "error",
                     names={"place": str(side.place), "value": proxy_settings.format_bytes(2 * limit)},
@@ -65,7 +65,7 @@ def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
 @LIMITS.add(
     "proxies_connection_closed",
     "a proxy or a gateway closes new connections to an exposed port",
-    symptom="clients read the end of the stream without any data",
+    symptom="clients get a reset without any data",
     evidence="a test connection ends, while a second one on the proxies' existing connection stays open",
     fix="find the proxy or gateway that is at a limit: meshkit check --deep",
     severity="suspected",
@@ -282,9 +282,26 @@ def _detect_rejected_account(evidence: ExposedEvidence) -> Problems:
 )
 def _detect_rejected(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
-        if files := sorted({name for page in side.pages.values() if page["config"] for name in page["unapplied"]}):
+        unapplied = {name for page in side.pages.values() if page["config"] for name in page["unapplied"]}
+        if files := sorted(unapplied - {RELAY_CONTAINER}):
             text = f"Envoy in {side.place} has not loaded these files: {', '.join(files)}"
             yield Problem(text, hop=hop, severity="suspected" if side.ready else "error")
+
+
+@STATE.add(
+    "proxies_relay_silent",
+    "the relay doesn't respond in a proxy of an exposure, or doesn't apply its settings",
+    symptom="the connections that reach this pod hang or fail; the pod becomes unready, and a hanging relay restarts",
+    evidence="the proxy's agent gets no response from the relay within 3 s, or an old version, in two readings",
+    fix=f"read the relay's log, and delete the pod if the fault stays: {{kubectl}} logs {{pod}} -c {RELAY_CONTAINER}",
+    severity="suspected",
+)
+def _detect_silent_relay(evidence: ExposedEvidence) -> Problems:
+    for side, hop in evidence.sides:
+        for pod in side.silent_relays:
+            text = f"the relay in pod {pod} of {side.place} doesn't respond, or has not applied its settings"
+            severity: Severity = "warning" if side.is_bypassed(pod) else "suspected"
+            yield Problem(text, hop=hop, names={"pod": pod}, severity=severity)
 
 
 @STATE.add(

@@ -83,6 +83,7 @@ EXPLAIN_SILENCE = frozenset(
         "proxies_missing",
         "proxies_not_ready",
         "proxies_envoy_silent",
+        "proxies_relay_silent",
         "proxies_not_registered",
         "proxies_certificate_expired",
         "gateway_lacks_route",

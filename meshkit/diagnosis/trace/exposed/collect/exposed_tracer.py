@@ -65,7 +65,9 @@ from meshkit.services.expose.pod.proxy_names import CONTROL_CONTAINER, GREETING_
 from meshkit.services.expose.pod.proxy_view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
-EXPLAIN_FAULTS = frozenset({"node_lost", "proxies_envoy_silent", "proxies_memory_limit", "gateway_lacks_route"})
+EXPLAIN_FAULTS = frozenset(
+    {"node_lost", "proxies_envoy_silent", "proxies_relay_silent", "proxies_memory_limit", "gateway_lacks_route"}
+)
 
 Conclude = Callable[[Context, Evidence], Diagnosis]
 """A function that diagnoses the path between the mesh probes, and runs the follow-ups of its findings."""

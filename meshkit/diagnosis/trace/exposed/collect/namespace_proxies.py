@@ -33,7 +33,7 @@ from meshkit.mesh.federation.mesh_observation import CONSUL_READS
 from meshkit.services.exports.pod.watched_objects import get_full_name
 from meshkit.services.expose import headless_members, isolation_outcomes, proxy_config, proxy_status
 from meshkit.services.expose.pod import direct_tests
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, IMPORT_LABEL, PROXY, REFUSAL, SELECTOR
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, IMPORT_LABEL, PROXY, REFUSAL, RELAY_CONTAINER, SELECTOR
 from meshkit.services.expose.pod.proxy_view import Json, View
 from meshkit.services.expose.pod.status_page import ProxyStatus
 from meshkit.services.expose.proxy_namespaces import read_absence
@@ -41,7 +41,7 @@ from meshkit.services.expose.proxy_namespaces import read_absence
 READ_S = 10.0
 RELOAD_S = 1.0
 START_S = 15.0
-"""The time that a new Envoy gets to open its admin interface."""
+"""The time that a new Envoy or relay gets until it must respond."""
 CONCURRENT_PLACES = 16
 
 
@@ -94,6 +94,7 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
         error=errors.get("proxies"),
         pages=pages,
         silent=silent,
+        silent_relays=[pod for pod in started if pod in pages and _lacks_relay(pages[pod])],
         lost_nodes=merge_lost_nodes((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
         members=found.get("members", {}),
         records=found.get("DNS records", {}),
@@ -111,7 +112,7 @@ def _read_instances(context: Context, shared: _ClusterReads, side: Proxies) -> S
 
 
 def _has_started(side: Proxies, pod: Pod) -> bool:
-    """Return whether a pod's Envoy should respond. A silent Envoy makes its pod unready."""
+    """Return whether a pod's Envoy and relay should respond. A silent one makes its pod unready."""
     if pod.ready:
         return True
     containers = get_value(pod.manifest, "status.containerStatuses") or ()
@@ -119,6 +120,11 @@ def _has_started(side: Proxies, pod: Pod) -> bool:
     if not began or not side.now or not all(get_value(each, "state.running") for each in containers):
         return False
     return (side.now - began).total_seconds() > START_S
+
+
+def _lacks_relay(status: ProxyStatus) -> bool:
+    """Return whether the agent has written settings that the relay doesn't confirm."""
+    return bool(status["config"]) and RELAY_CONTAINER in status["unapplied"]
 
 
 def _read_members(context: Context, served: Iterable[Exposure]) -> dict[str, dict[str, str]]:
@@ -194,7 +200,7 @@ def _read_statuses(
 
 
 def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
-    """Return a proxy's status. Count a file as unapplied only if Envoy has had time to load it."""
+    """Return a proxy's status. Count a file as unapplied only if Envoy or the relay has had time to load it."""
     first = proxy_status.read_status(context, place, pod)
     if not first["unapplied"]:
         return first
