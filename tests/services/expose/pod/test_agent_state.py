@@ -41,7 +41,7 @@ def test_agent_has_no_other_state():
 
 
 def test_changes_name_existing_fields():
-    assert get_type_hints(ViewChanges).keys() == get_type_hints(View).keys() - {"detours", "can_hash_strings"}
+    assert get_type_hints(ViewChanges).keys() == get_type_hints(View).keys() - {"detours", "responsive_peers"}
     assert get_type_hints(Observations).items() <= get_type_hints(Snapshot).items()
 
 

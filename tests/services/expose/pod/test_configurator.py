@@ -1,4 +1,4 @@
-"""Test how snapshots become Envoy's files."""
+"""Test how snapshots become the files of Envoy and the relay."""
 
 import json
 from pathlib import Path
@@ -10,10 +10,12 @@ from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.configurator import Configurator
 from meshkit.services.expose.pod.peer_routing import PeerReport
 from meshkit.services.expose.pod.proxy_names import FAILURE, READY, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.relay.relay_contract import SETTINGS_FILE
 
 PEERS = {name: {"datacenter": name, "host": "gateway", "port": 8443} for name in ("eks", "gke")}
 PORT = {"key": "web.80", "name": "web", "port": 80, "protocol": "http", "listen": 21000}
-CONFIG = {"datacenter": "aks", "peers": PEERS, "imports": [PORT | {"peers": {"eks": "eks", "gke": "gke"}}]}
+SITE = {"datacenter": "aks", "identity": "aks"}
+CONFIG = SITE | {"peers": PEERS, "imports": [PORT | {"peers": {"eks": "eks", "gke": "gke"}}]}
 
 
 @pytest.fixture
@@ -46,7 +48,7 @@ def test_incomplete_view_is_not_applied(state, configurator, watched):
 
 
 def test_each_new_peer_gets_one_watcher(state, configurator, watched):
-    for config in (CONFIG, CONFIG, {"datacenter": "aks"}, CONFIG):
+    for config in (CONFIG, CONFIG, SITE, CONFIG):
         state.update_view(config=config)
         configurator.apply()
     assert watched == ["eks", "gke", "eks", "gke"]
@@ -65,6 +67,9 @@ def test_traffic_leaves_unreachable_peer(state, configurator):
     source = Path("source.json").read_text()
     assert ("to.web.80.eks" in source, "to.web.80.gke" in source) == (False, True)
     assert state.get().versions["source"] == json.loads(source)["version_info"]
+    settings = json.loads(Path(SETTINGS_FILE).read_text())
+    assert (settings["imports"][0]["weights"], settings["version"]) == ({"gke": 1}, state.get().versions["relay"])
+    assert settings["peers"]["gke"]["attempts"] > settings["peers"]["eks"]["attempts"]
 
 
 def test_failed_write_is_not_applied_and_is_repeated(state, configurator, monkeypatch):

@@ -130,8 +130,9 @@ def test_route_admits_only_its_own_callers_with_an_intention():
     intentions = [("one", "allow"), ("two", "allow"), ("denied", "deny")]
     view = View({"datacenter": "eks", "exports": exports}, trust_domain="x", intentions=intentions)
     route = create_destination_routes(view)["virtual_hosts"][0]["routes"][2]
-    (principal,) = route["typed_per_filter_config"]["rbac"]["rbac"]["rules"]["policies"]["callers"]["principals"]
+    principal, permit = route["typed_per_filter_config"]["rbac"]["rbac"]["rules"]["policies"]["callers"]["principals"]
     assert principal["authenticated"]["principal_name"] == {"exact": "spiffe://x/ns/default/dc/aks/svc/one"}
+    assert permit["filter_state"]["string_match"] == {"exact": f"spiffe://x/ns/default/dc/aks/svc/one {EXPORT['key']}"}
 
 
 def test_pods_have_the_default_limits_also_with_a_configuration_of_011abee6():

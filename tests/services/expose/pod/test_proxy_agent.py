@@ -6,7 +6,7 @@ import pytest
 
 from meshkit.base.model.exposure import expose_controllers
 from meshkit.base.pod.log import ProgramError
-from meshkit.services.expose.pod import envoy_control, view_readers
+from meshkit.services.expose.pod import envoy_control, relay_control, view_readers
 from meshkit.services.expose.pod.agent_state import Applied
 from meshkit.services.expose.pod.peer_routing import USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.services.expose.pod.proxy_agent import FIRST_POLLS, POLL_S, RETRY_S, Agent, ProxyTask
@@ -65,11 +65,19 @@ def test_peer_is_polled_after_a_bug_and_until_it_is_removed(agent, logged_bugs, 
 
 def test_proxy_waits_for_first_polls_and_then_stays_ready(agent, monkeypatch):
     monkeypatch.setattr(envoy_control, "find_unapplied", lambda _: [])
+    monkeypatch.setattr(relay_control, "find_unapplied", lambda _: [])
     found = []
     for polls in (FIRST_POLLS, FIRST_POLLS + 1, 0):
         agent.state.update_peer("peer", before=agent.state.get().peers["peer"], after=PeerReport(polls=polls))
         found.append(agent.is_ready())
     assert found == [False, True, True]
+
+
+def test_proxy_without_a_relay_does_not_become_ready(agent, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(envoy_control, "find_unapplied", lambda _: [])
+    agent.state.update_peer("peer", before=agent.state.get().peers["peer"], after=PeerReport(polls=FIRST_POLLS + 1))
+    assert not agent.is_ready()
 
 
 def test_proxy_polls_itself_rarely_unless_its_files_change(agent, monkeypatch):

@@ -89,7 +89,7 @@ def test_failover_discards_outcomes_but_not_the_summary_for_outages(port, datace
 @pytest.mark.parametrize(("opened", "expected"), [(1, True), (100, False)])
 def test_failed_tcp_connections_are_compared_with_those_that_stay_open(opened, expected):
     port = Port("tcp")
-    port.counters = {f"cluster.to.{KEY}.eks.upstream_rq_total": opened}
+    port.counters = {f"to.{KEY}.eks": opened}
     port.add(*[ERROR] * 3)
     assert port.is_failing == expected
 
