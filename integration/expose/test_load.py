@@ -54,11 +54,7 @@ def loaded(store):
 
 @contextmanager
 def hold_connections(store, kind, port, count):
-    """Keep connections open without reading. Afterwards, fail unless all of them get all their bytes.
-
-    The end of the stream must arrive too, except after a download from a TCP port. datapath/test_lost_end.py tests that
-    difference from a direct connection.
-    """
+    """Keep connections open without reading. Afterwards, fail unless all of them get all their bytes and the end."""
     command = [str(toolchain.tool("kubectl")), "--context", store.get_context(store.near), "-n", CALLING]
     command += ["exec", "-i", "loader", "--", *PROGRAM, kind, "files", str(port), str(count)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
@@ -72,9 +68,7 @@ def hold_connections(store, kind, port, count):
             output, _ = client.communicate("\n")
     assert client.returncode == 0, output
     print(f"outcomes: {output}")  # noqa: T201
-    outcomes = json.loads(output)
-    lost_ends = outcomes.pop("without end", 0) if (kind, port) == ("download", 9000) else 0
-    assert outcomes == {"correct": count - lost_ends}
+    assert json.loads(output) == {"correct": count}
 
 
 def wait_for_full_buffers(store):

@@ -62,7 +62,7 @@ def test_quota_refuses_proxies_until_hint_is_pasted(store):
     spec = read_proxies(store, "budget")["spec"]
     containers = spec["template"]["spec"]["containers"]
     assert spec["replicas"] == 1
-    assert [each["resources"]["limits"].get("cpu") for each in containers] == [None, None]
+    assert [each["resources"]["limits"].get("cpu") for each in containers] == [None] * 3
     assert containers[0]["args"][:2] == ["--concurrency", "2"]
     assert store.run("curl -sS -m 5 web", "budget") == store.near
     assert json.loads(store.lab.meshkit(*command, "-o", "json").stdout)["changes"] == []

@@ -161,7 +161,7 @@ def _plan_rest(course: Course) -> StepResult:
     changes = [Change("update", "keepers, mesh probes and proxies", why="where they differ from the desired state")]
     if course.promotion.lost:
         changes += [Change("delete", f"datacenter {name} from the federation") for name in course.promotion.lost]
-        why = "servers, mesh gateways and probes restart one by one, which ends open connections"
+        why = "servers, mesh gateways and probes restart one by one, which ends the open connections of sidecars"
         changes.append(Change("replace", "the gossip key and meshkit's ACL tokens", why=why))
         changes.append(Change("keep", "the lost datacenters' certificates", why="run meshkit rotate afterwards"))
     return StepResult("afterwards", 0.0, tuple(changes))

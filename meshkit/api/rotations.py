@@ -85,7 +85,7 @@ def plan_due(context: Context, names: Sequence[str] = state_directory.ROTATION_O
     effects = {
         state_directory.CA_ROTATION: _describe_new_key(context),
         state_directory.TOKEN_ROTATION: (
-            "servers, mesh gateways and probes restart one by one, which ends open connections"
+            "servers, mesh gateways and probes restart one by one, which ends the open connections of sidecars"
         ),
         state_directory.MESH_CA_ROTATION: mesh_ca.SIDECAR_WINDOW,
     }

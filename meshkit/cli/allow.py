@@ -6,11 +6,11 @@ from meshkit.cli import console, outcomes
 from meshkit.cli.command_classes import App
 from meshkit.cli.shared_options import ChangeOptions, Destination, ExistingFederation, Source
 from meshkit.mesh.consul.config_entries import Action
-from meshkit.services.expose.pod.proxy_names import PROXY
 
 HELP = """{summary}, in all datacenters.
 
-The command ends when all datacenters apply the intention. Intentions affect only new connections.
+The command ends when all datacenters apply the intention. Sidecars apply it only to new connections. The proxies of
+exposures also reset the open connections of a denied caller.
 
 \b
 Examples:
@@ -37,8 +37,10 @@ def create_app(action: Action, summary: str) -> App:
             text = f"would {action} connections from {source} to {destination}"
         outcomes.print_outcome(change, text, changed=changed, source=source, destination=destination, action=action)
         if action == "deny" and not change.dry_run:
-            restarted = f"the Deployment {PROXY} in its namespace" if destination.startswith(PREFIX) else "its pods"
-            console.say(f"open connections and streams to {destination} stay open; to end them, restart {restarted}")
+            if destination.startswith(PREFIX):
+                console.say(f"the proxies reset the open connections and streams from {source} to {destination}")
+            else:
+                console.say(f"open connections and streams to {destination} stay open; to end them, restart its pods")
 
     return app
 

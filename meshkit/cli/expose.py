@@ -278,15 +278,17 @@ def proxies(
     \b
     Keys, with their defaults:
       replicas=2      Pods. Without this key, a Deployment that you scaled keeps its number
-      workers=1       Envoy's threads in each pod
+      workers=1       Envoy's threads in each pod. The relay always has one
       cpu=50m, cpuLimit, memory=64Mi, memoryLimit=1Gi
-                      Envoy's resources. cpuLimit also limits the agent, to at most 500m
+                      Resources of Envoy, and the same again for the relay.
+                      cpuLimit also limits the agent, to at most 500m
       agentCpu=20m, agentCpuLimit, agentMemory=32Mi, agentMemoryLimit=256Mi
                       Resources of the agent and the init container
       connections=3000
                       Open connections or requests to one port from one calling pod
       window=512Ki    Window of an HTTP/2 stream on http2 and grpc ports
-      accessLog=off   JSON lines on Envoy's stdout for requests and connections: off, errors or all
+      accessLog=off   JSON lines for requests in the log of the container proxy, and for
+                      TCP connections in that of the container control: off, errors or all
       recordPaths=on  URL paths in the record of requests and in spans: on or off
       otlpCollector=off
                       HOST:PORT that gets OpenTelemetry spans over gRPC

@@ -41,9 +41,9 @@ def leave(
     """Remove datacenters from the federation, and Consul with its data from their clusters.
 
     Afterwards, the command replaces the CA, the gossip key, meshkit's ACL tokens and the mesh CA, because
-    administrators of the removed clusters could copy their secrets. That takes some minutes, and ends open connections
-    between the remaining datacenters. If the plan says that a CA can't be replaced now, the command exits with 1.
-    Replace tokens that you created yourself.
+    administrators of the removed clusters could copy their secrets. That takes some minutes, and ends the open
+    connections of sidecars between the remaining datacenters. If the plan says that a CA can't be replaced now, the
+    command exits with 1. Replace tokens that you created yourself.
 
     If several clusters are unreachable, remove their datacenters with one command.
 

@@ -39,8 +39,9 @@ def rotate(
     """Replace secrets of the federation while the mesh is in use.
 
     Short requests continue, but long connections can end. The rotation of tokens replaces the mesh gateways, which ends
-    the streams and other open connections between datacenters. With the official chart, so does the rotation of ca. The
-    rotations of tokens and mesh-ca also make sidecars drain their connections.
+    the streams and other open connections of sidecars between datacenters. With the official chart, so does the
+    rotation of ca. The connections of exposures and exports move to the new gateways. The rotations of tokens and
+    mesh-ca also make sidecars drain their connections.
 
     Without --if-due, the command changes nothing if a datacenter is unreachable or unhealthy. If a rotation is
     interrupted, run the command again to finish it. Without a terminal, the command asks for no confirmation.

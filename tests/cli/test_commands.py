@@ -72,6 +72,12 @@ def test_check_skips_unreachable_cluster(meshkit: Meshkit, mesh: FakeFederation)
 
 
 @pytest.mark.usefixtures("mesh")
+def test_denial_of_proxies_needs_no_restart(meshkit: Meshkit) -> None:
+    denied = meshkit("deny", "meshkit-ns-aks-web", "meshkit-ns-eks-shop")
+    assert ("the proxies reset the open connections" in denied.err, "restart" in denied.err) == (True, False)
+
+
+@pytest.mark.usefixtures("mesh")
 def test_intentions_can_be_created_listed_and_deleted(meshkit: Meshkit) -> None:
     assert meshkit("allow", "web", "api").out == "web can connect to api\n"
     assert meshkit("allow", "web", "api").out == "web can connect to api (unchanged)\n"

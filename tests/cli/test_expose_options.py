@@ -172,9 +172,10 @@ def test_settings_before_first_exposure_apply_to_pods(run, world, fake):
     run(EXPOSE)
     containers = read_containers(world)
     limits = {name: each["resources"]["limits"]["cpu"] for name, each in containers.items()}
-    assert limits == {"init": "500m", "proxy": "1500m", "control": "500m"}
+    assert limits == {"init": "500m", "proxy": "1500m", "relay": "1500m", "control": "500m"}
     assert containers["proxy"]["args"][:2] == ["--concurrency", "4"]
-    assert {"name": MEMORY_VARIABLE, "value": str(2 << 30)} in containers["init"]["env"]
+    for name in ("init", "relay"):
+        assert {"name": MEMORY_VARIABLE, "value": str(2 << 30)} in containers[name]["env"]
     assert find(world, "Deployment")["spec"]["replicas"] == 3
     assert fake.read("aks", "web")["limits"] == {"connections": 10, "memory_bytes": 2 << 30, "window_bytes": 1 << 20}
     assert fake.read("eks", "shop")["limits"]["connections"] == 3000
@@ -361,6 +362,7 @@ def answer_probes(agents, control, imported):
     [
         ("ok", "timeout", "", "isolated", "pass"),
         ("ok", "ok", "", "open", "warn"),
+        ("ok", "reset", "", "open", "warn"),
         ("timeout", "timeout", "", "unknown", "warn"),
         ("ok", "ok", "--allow-range 0.0.0.0/0", "allowed", "pass"),
         ("ok", "ok", "--allow-range 192.0.2.0/24", "open", "warn"),

@@ -15,7 +15,7 @@ from meshkit.base.model.exposure import DEFAULT, ProxySettings
 
 SIZES = {"Gi": GIB, "Mi": MIB, "Ki": KIB, "G": 10**9, "M": 10**6, "k": 10**3, "": 1}
 AGENT_CPU_LIMIT_MILLIS = 500
-"""The agent's CPU limit if only Envoy's is set. A quota on limits.cpu needs one for each container."""
+"""The agent's CPU limit if only ``cpuLimit`` is set. A quota on limits.cpu needs one for each container."""
 
 
 @dataclass(frozen=True)

@@ -239,8 +239,8 @@ def _report_unready(context: Context, exposed: Sequence[Exposure], places: Seque
         )
 
 
-CONNECTED = frozenset({"ok", "server_error"})
-"""The results of probes whose connection has opened."""
+CONNECTED = frozenset({"ok", "server_error", "reset"})
+"""The results of probes whose connection has opened. A proxy resets a connection that it can't pass on."""
 
 ATTEMPTS = 3
 INTERVAL_S = 0.1

@@ -289,7 +289,7 @@ def _decide(called: Entry, served: Entry) -> Verdict:
     is_tcp = called.kind == "connection"
     if called.stage in (CALLER, recorded_requests.CALLING_PROXY):
         return own
-    # A calling proxy sees an application's reset of a TCP connection as a normal end.
+    # Only the serving proxy evaluates whether an application's reset of a TCP connection is a failure.
     if served.outcome == FAILED and (called.outcome == FAILED or is_tcp):
         return Verdict(FAILED, served.stage, served.reason)
     if called.stage or called.outcome == OK:
