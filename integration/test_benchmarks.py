@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from bench import streams
 from benchmarks import SCRIPTS, run_benchmark
 
 pytestmark = pytest.mark.slow
@@ -74,6 +75,21 @@ def test_bench_inputs_measures_refusals(tmp_path: Path) -> None:
     figures = run_benchmark("bench-inputs", tmp_path)
     assert all(each["cpu_s"] > 0 and 10 < each["memory_mb"] < 350 for each in figures.values()), figures
     assert {each["peer"] for each in figures.values() if each.get("cpu_ratio", 0) > 0} == {"PyYAML", "Helm"}
+
+
+@pytest.mark.long
+def test_bench_expose_compares_streams_on_loopback(tmp_path: Path) -> None:
+    figures = run_benchmark("bench-expose", tmp_path, "--loopback")
+    assert figures.keys() == streams.PARTS.keys()
+    assert all(each["ratio"] > 0 for each in figures.values()), figures
+    # The link delays both routes: a direct answer needs two round trips, and no answer needs less than one.
+    assert figures["answer"]["direct"]["value"] >= 140
+    assert figures["answer"]["meshkit"]["value"] >= 70
+    (download,) = figures["cpu"]["meshkit"]["runs"]
+    sides = ("calling", "serving")
+    assert download["cpu_s"].keys() >= {f"{side}_{name}" for side in sides for name in ("agent", "envoy", "gateway")}
+    (paused,) = figures["paused"]["0.4.0"]["runs"]
+    assert paused["memory_mib"]["serving_gateway"]["buffers"] > 0
 
 
 def test_all_benchmarks_are_tested() -> None:

@@ -62,16 +62,16 @@ class Routes:
                 raise MeshkitError(f"the route {route} doesn't answer: {min(errors)}", "find the cause: meshkit check")
 
     def find_hops(self, route: str) -> dict[str, list[int]]:
-        """Return the processes of the four hops of a route that isn't direct."""
+        """Return the processes of the four hops of a route that isn't direct. A proxy has all those of its pod."""
         found = {}
         for side, dc in (("calling", self.bench.here), ("serving", self.bench.there)):
             if route == "haproxy":
-                end = (NAMESPACE, f"app={haproxy_chain.END}", "haproxy")
+                end = f"app={haproxy_chain.END}"
                 middle = (NAMESPACE, f"app={haproxy_chain.MIDDLE}", "haproxy")
             else:
-                end = (NAMESPACE, SELECTOR, "envoy")
+                end = SELECTOR
                 middle = (dc.namespace, GATEWAY_SELECTOR, "envoy")
-            found[f"{side}_proxy"] = pod_processes.find(self.kube[dc.name], *end)
+            found[f"{side}_proxy"] = pod_processes.find(self.kube[dc.name], NAMESPACE, end)
             found[f"{side}_gateway"] = pod_processes.find(self.kube[dc.name], *middle)
         return found
 

@@ -45,7 +45,7 @@ def _describe_paused(found: Figures) -> Iterator[Row]:
         for hop, peak in own["memory_mib"].items():
             resident = peak.get("resident", 0)
             container = peak.get("container", 0)
-            text = f"Envoy {resident} MiB, container {container} MiB with {peak.get('buffers', 0)} MiB of buffers"
+            text = f"process {resident} MiB, container {container} MiB with {peak.get('buffers', 0)} MiB of buffers"
             ratio = max(resident, container) / MEMORY_MIB
             aim = _evaluate(f"under {MEMORY_MIB} MiB", is_met=ratio < 1 and own["stalled"] and not own["failed"])
             yield (

@@ -35,7 +35,7 @@ def compare_downloads(routes: Routes) -> Figures:
 
 
 def compare_cpu(routes: Routes) -> Figures:
-    """Return the CPU seconds per GB of the four Envoys of a tcp port and of the four HAProxies, and their ratios."""
+    """Return the CPU seconds per GB of a tcp port's proxies and gateways and of four HAProxies, and their ratios."""
     found = {}
     for name, runs in _run_downloads(routes, ("tcp", "haproxy")).items():
         whole = [each for each in runs if not each["errors"]]

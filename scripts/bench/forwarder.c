@@ -1,5 +1,6 @@
 /* Forward packets between two tun devices with a fixed delay: forwarder FD FD MICROSECONDS. All packets have the same
- * delay, so one queue in order of arrival is enough. */
+ * delay, so one queue in order of arrival is enough. If both FDs are the same, each IPv4 packet returns with its
+ * addresses swapped, which changes no checksum. */
 #define _GNU_SOURCE
 #include <stdint.h>
 #include <stdlib.h>
@@ -15,6 +16,13 @@ static int64_t now_us(void) {
   struct timespec t;
   clock_gettime(CLOCK_MONOTONIC, &t);
   return t.tv_sec * 1000000LL + t.tv_nsec / 1000;
+}
+
+static void swap_addresses(char *packet) {
+  char source[4];
+  memcpy(source, packet + 12, 4);
+  memcpy(packet + 12, packet + 16, 4);
+  memcpy(packet + 16, source, 4);
 }
 
 int main(int count, char **arguments) {
@@ -40,6 +48,7 @@ int main(int count, char **arguments) {
       while (FD_ISSET(fd[side], &readable) && tail - head < PACKETS) {
         struct packet *p = &queue[tail % PACKETS];
         if ((p->length = read(fd[side], p->data, LARGEST)) <= 0) break;
+        if (fd[0] == fd[1]) swap_addresses(p->data);
         p->due = now + delay, p->to = fd[!side], tail++;
       }
     for (now = now_us(); head != tail && queue[head % PACKETS].due <= now; head++) {

@@ -54,16 +54,16 @@ def install(bench: Bench, here: Kube, there: Kube, server: str) -> str:
     image = lab_images.Image(IMAGE, {"/usr/sbin/haproxy": find_program()}, "100", ("/usr/sbin/haproxy",))
     lab.load([lab_images._build(image, ignore)], [bench.here.context, bench.there.context])  # noqa: SLF001 - not a lab's image
     authority = Authority.create(certs.load_profile("ca"), "bench", datetime.now(UTC))
-    _start(there, END, _issue(authority, SERVING_NAME), server, accept=TLS)
+    _start(there, END, issue(authority, SERVING_NAME), server, accept=TLS)
     _start(there, MIDDLE, {}, _publish(there, END))
     _start(here, MIDDLE, {}, _publish(there, MIDDLE, "LoadBalancer"))
     connect = f"{TLS} verifyhost {SERVING_NAME}"
-    _start(here, END, _issue(authority, "calling.bench"), _publish(here, MIDDLE), connect=connect)
+    _start(here, END, issue(authority, "calling.bench"), _publish(here, MIDDLE), connect=connect)
     return _publish(here, END)
 
 
-def _issue(authority: Authority, name: str) -> dict[str, str]:
-    """Return the files of one end. The key is written only to the Secret of this end."""
+def issue(authority: Authority, name: str) -> dict[str, str]:
+    """Return the files of one end. Only this end gets the key."""
     certificate, key = authority.issue(certs.load_profile("server"), certs.Sans((name,)), name, datetime.now(UTC))
     return {"ca.pem": authority.certificate_pem, "own.pem": certificate + key.reveal()}
 

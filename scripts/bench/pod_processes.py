@@ -18,12 +18,12 @@ SOCKET_MEMORY = re.compile(r"skmem:\(r(\d+),rb\d+,t\d+,tb\d+,f(\d+),w(\d+)")
 """The received, reserved and queued bytes of a socket in the output of ss(8)."""
 
 
-def find(kube: Kube, namespace: str, selector: str, program: str) -> list[int]:
-    """Return the IDs of a program's processes in some pods. Raise MeshkitError if there are none."""
+def find(kube: Kube, namespace: str, selector: str, program: str = "") -> list[int]:
+    """Return the IDs of a program's processes in some pods, or of all. Raise MeshkitError if there are none."""
     found = find_in_pods(kube.list("Pod", namespace, selector=selector), program)
     if not found:
         raise MeshkitError(
-            f"no pod with the labels {selector} runs {program}",
+            f"no pod with the labels {selector} runs {program or 'a process'}",
             hint=f"list the pods: kubectl --context {kube.context} -n {namespace} get pods",
         )
     return found
@@ -44,10 +44,7 @@ def read_memory(pid: int) -> dict[str, int]:
 
     Raise OSError if the process has ended.
     """
-    status = Path(f"/proc/{pid}/status").read_text(encoding="latin-1")
-    if "VmRSS:" not in status:
-        raise ProcessLookupError(pid)
-    resident = 1024 * int(status.partition("VmRSS:")[2].split()[0])
+    resident = read_size(pid, "VmRSS")
     sockets = run("nsenter", f"--net=/proc/{pid}/ns/net", "ss", "--tcp", "--memory", "--numeric", check=False)
     buffers = count_buffers(sockets)
     lines = Path(f"/proc/{pid}/cgroup").read_text(encoding="ascii").splitlines()
@@ -61,14 +58,22 @@ def read_memory(pid: int) -> dict[str, int]:
     return {"resident": resident, "buffers": buffers, "container": container}
 
 
+def read_size(pid: int, field: str) -> int:
+    """Return the bytes of a field in proc_pid_status(5). Raise OSError if the process has ended."""
+    status = Path(f"/proc/{pid}/status").read_text(encoding="latin-1")
+    if f"{field}:" not in status:
+        raise ProcessLookupError(pid)
+    return 1024 * int(status.partition(f"{field}:")[2].split()[0])
+
+
 def count_buffers(sockets: str) -> int:
     """Return the bytes of all sockets in the output of ss(8), which prints a negative reserve as an unsigned number."""
     return sum(c_int32(int(number)).value for numbers in SOCKET_MEMORY.findall(sockets) for number in numbers)
 
 
 def _list_processes(program: str) -> Iterator[tuple[int, str]]:
-    """Yield the ID and the control groups of each process of a program."""
+    """Yield the ID and the control groups of each process of a program, or of any if ``program`` is empty."""
     for folder in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # the process has ended
-            if (folder / "comm").read_text(encoding="latin-1").strip() == program:
+            if program in ("", (folder / "comm").read_text(encoding="latin-1").strip()):
                 yield int(folder.name), (folder / "cgroup").read_text(encoding="latin-1")

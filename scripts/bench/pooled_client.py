@@ -114,9 +114,10 @@ async def saturate(client: Client, connections: int, datacenter: str, seconds: f
         errors[""] = 0
         await asyncio.gather(*(repeat(began + duration) for _ in range(connections)))
     rate = errors.pop("") / (time.monotonic() - began)
-    size = client.bytes / max(1, answers.total() - answers[""])
+    answered = answers.total() - answers[""]
+    size = client.bytes / max(1, answered)
     rates = {"requests_per_s": rate, "mb_per_s": rate * size / 1e6}
-    return {**rates, "bytes": client.bytes, "errors": errors}
+    return {**rates, "answers": answered, "bytes": client.bytes, "errors": errors}
 
 
 async def main(url: str, mode: str, number: str, datacenter: str, seconds: str = "0") -> None:

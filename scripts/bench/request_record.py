@@ -12,11 +12,12 @@ from bench import pod_processes
 from bench.command import Figures
 from bench.exposure import NAMESPACE, Bench
 from bench.plain_app import FAILING
-from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S
 from meshkit.services.expose.pod.proxy_names import CONFIG_KEY, PROXY, SELECTOR
 
 CONNECTIONS = 256
 LOAD_S = 10.0
+SWITCH_S = 15.0
+"""The time in which busy proxies apply a new configuration to all requests."""
 ROUNDS = ("without", "with", "with", "without")
 """In this order, a steady drift of the machine's speed cancels out."""
 REPETITIONS = 4
@@ -66,13 +67,13 @@ def describe(found: Figures) -> Iterator[tuple[str, str, str]]:
 
 
 def _switch(bench: Bench, *, is_on: bool) -> None:
-    """Turn the record on or off. Then keep the proxies busy until they have replaced their connections."""
+    """Turn the record on or off. Then keep the proxies busy until the change applies to all requests."""
     for dc in (bench.here, bench.there):
         config = json.loads(json.loads(bench.kubectl(dc, "get", "configmap", PROXY, "-o", "json"))["data"][CONFIG_KEY])
         config.pop("record", None)
         patch = {"data": {CONFIG_KEY: json.dumps(config if is_on else config | {"record": False})}}
         bench.kubectl(dc, "patch", "configmap", PROXY, "--type", "merge", "--patch", json.dumps(patch))
-    bench.route.saturate("/", CONNECTIONS, bench.there.name, 1 if bench.quick else RENEWAL_S)
+    bench.route.saturate("/", CONNECTIONS, bench.there.name, 1 if bench.quick else SWITCH_S)
 
 
 def _measure(bench: Bench, path: str, processes: Processes) -> Figures:
