@@ -27,11 +27,11 @@ from meshkit.services.expose.pod.relay.relay_contract import (
     UNSENT_BYTES,
 )
 
-READABLE = select.EPOLLIN
-WRITABLE = select.EPOLLOUT
-FAILED = select.EPOLLERR
-HUNG_UP = select.EPOLLHUP
-"""epoll reports the last two even to a handler that waits for nothing."""
+READABLE = select.POLLIN
+WRITABLE = select.POLLOUT
+FAILED = select.POLLERR
+HUNG_UP = select.POLLHUP
+"""epoll has the values of poll. It reports the last two even to a handler that waits for nothing."""
 
 Address = tuple[str, int]
 
@@ -163,11 +163,14 @@ ABORTIVE = struct.pack("ii", 1, 0)
 GRACEFUL = struct.pack("ii", 0, 0)
 """The values of SO_LINGER with which closing a socket sends a reset, or a FIN."""
 
+TCP_KEEPIDLE = 4
+"""Linux's number. Python on macOS lacks the name."""
+
 TCP_OPTIONS = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S),
+    (socket.IPPROTO_TCP, TCP_KEEPIDLE, KEEPALIVE_IDLE_S),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S),
     (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES),
 )

@@ -6,7 +6,8 @@ connection's first TLS record decide where it goes. They are not encrypted, and 
 - A lane for a moving stream names its pod. If that is a sibling, the encrypted bytes go there. So one dial is enough,
   also for a terminating pod, to which the Service leads no connection.
 - Any other lane stays here.
-- Everything else goes to Envoy, which answers the agents' polls and tests.
+- Everything else goes to Envoy, which answers the agents' polls and tests. The relay doesn't know these connections'
+  callers, so it closes all of them after any denial. Agents repeat their polls at once.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ import math
 import re
 import socket
 from collections.abc import Iterable
+from contextlib import suppress
+from weakref import WeakSet
 
+from meshkit.services.expose.pod.proxy_view import is_allowed
 from meshkit.services.expose.pod.relay import event_loop, frames, pipes, released_proxies
 from meshkit.services.expose.pod.relay.ciphers import RECORD_BYTES, Cipher
 from meshkit.services.expose.pod.relay.event_loop import READABLE, WRITABLE, Address, Timer, Watch
@@ -34,6 +38,9 @@ SILENT_S = 3 * PING_S
 
 GREEDY_S = 2.0
 """The time in which a caller that has taken too much memory must use a new lane."""
+
+ENVOY_LOAD_S = 2.0
+"""The time after a denial until Envoy refuses the caller too."""
 
 LANE_OFFER = bytes([len(frames.ALPN)]) + frames.ALPN.encode()
 POD_OFFER = re.compile(POD_ALPN.encode() + rb"([0-9a-f]{16})")
@@ -56,6 +63,8 @@ class MeshPort:
         self.is_retiring = False
         self._spiffe_id = ""
         self._ready: set[Address] = set()
+        self._permits: set[tuple[str, str]] = set()
+        self._envoy_sockets = WeakSet[socket.socket]()
 
     def update(self, settings: Settings) -> None:
         """Apply new settings. Callers replace their lanes for a new sibling, so that it gets its share."""
@@ -65,6 +74,7 @@ class MeshPort:
         if len(ready) > 1 and ready - self._ready:
             self._retire_lanes()
         self._ready = ready
+        self._follow_denials(settings)
 
     def set_retiring(self, *, is_retiring: bool) -> None:
         """Choose whether callers should move to other pods."""
@@ -84,6 +94,27 @@ class MeshPort:
     def accept_own(self, connection: socket.socket) -> None:
         """Take the other end of a lane from this relay to itself."""
         ServingLane(self, connection, Cipher(self._spiffe_id), "127.0.0.1", pod=b"").receive(memoryview(b""))
+
+    def connect_to_envoy(self) -> socket.socket:
+        """Return a connection to Envoy's listener for TLS."""
+        connection = event_loop.connect(TLS_SOCKET)
+        self._envoy_sockets.add(connection)
+        return connection
+
+    def _follow_denials(self, settings: Settings) -> None:
+        def may_call(caller: str) -> bool:
+            return is_allowed(settings["intentions"], caller.rpartition("/")[2])
+
+        keys = {each["key"] for each in settings["exports"]}
+        permits = {(each["key"], name) for each in settings["exports"] for name in filter(may_call, each["callers"])}
+        if any(key in keys or not may_call(caller) for key, caller in self._permits - permits):
+            Timer(self.server.state.loop, self._close_envoy_sockets).start(ENVOY_LOAD_S)
+        self._permits = permits
+
+    def _close_envoy_sockets(self) -> None:
+        for connection in self._envoy_sockets:
+            with suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
 
     def _retire_lanes(self) -> None:
         for lane in self.lanes:
@@ -151,7 +182,7 @@ class Arrival:
             released_proxies.serve(self._port.server, self._release(), self._address, self._first)
         else:
             first = create_proxy_header(self._address, "tls") + self._first
-            pipes.join(self._state, self._release(), event_loop.connect(TLS_SOCKET), first)
+            pipes.join(self._state, self._release(), self._port.connect_to_envoy(), first)
 
     def _continue_to_sibling(self, sibling: Watch) -> None:
         try:

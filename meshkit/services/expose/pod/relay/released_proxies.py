@@ -13,26 +13,33 @@ import random
 import re
 import socket
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from meshkit.services.expose.pod.relay import event_loop, frames
 from meshkit.services.expose.pod.relay.ciphers import Tls
 from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW
 from meshkit.services.expose.pod.relay.frames import POSITIONS, Reason, Request
 from meshkit.services.expose.pod.relay.lane_pools import Pool
-from meshkit.services.expose.pod.relay.lanes import Lane
+from meshkit.services.expose.pod.relay.lanes import Lane, Rider
 from meshkit.services.expose.pod.relay.relay_contract import ImportSettings
 from meshkit.services.expose.pod.relay.relay_state import RelayState
 from meshkit.services.expose.pod.relay.serving_streams import Server
-
-if TYPE_CHECKING:
-    from meshkit.services.expose.pod.relay.calling_streams import CallingStream
 
 ANY_TCP_PORT = "mk"
 OFFER = re.compile(rb"mk/[0-9a-f]{24}(?:/([0-9A-Za-z]))?")
 """With affinity, the first name ends with a character for the client's address."""
 
 HANDSHAKE_S = 15.0
+
+
+class NewStream(Rider, Protocol):
+    """A calling stream that has not entered a lane."""
+
+    def attach(self, lane: Lane) -> None:
+        """Start on a lane."""
+
+    def wait_again(self, pool: Pool) -> None:
+        """Wait for a lane of a pool."""
 
 
 def get_alpn(*words: str) -> str:
@@ -59,7 +66,7 @@ def serve(server: Server, connection: socket.socket, address: str, first_record:
     call.receive(memoryview(first_record))
 
 
-def call(stream: CallingStream, pool: Pool, port: ImportSettings, identity: str) -> None:
+def call(stream: NewStream, pool: Pool, port: ImportSettings, identity: str) -> None:
     """Start a stream. If the handshake fails, the stream waits for a lane again."""
 
     def start(lane: PlainCall) -> None:
