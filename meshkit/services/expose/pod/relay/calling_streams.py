@@ -18,6 +18,7 @@ import random
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 from meshkit.services.expose.pod.relay import event_loop, frames, pipes, released_proxies
 from meshkit.services.expose.pod.relay.event_loop import Watch
@@ -40,6 +41,9 @@ OPEN_S = 30.0
 
 SILENT_S = 120.0
 """The silence that a stream survives, as with the TCP keepalive of the other hops."""
+
+STEADY_S = 5.0
+"""A stream that loses two lanes within this time, and passes no byte between, pauses and keeps its first deadline."""
 
 MAX_OUTAGE_S = 0xFFFF
 ID_BYTES = 16
@@ -116,6 +120,14 @@ def _choose_datacenter(port: ImportSettings) -> str:
     return names[0] if names else ""
 
 
+class Loss(NamedTuple):
+    """The time at which a stream has lost a lane, the bytes that had passed until then, and its deadline."""
+
+    at: float
+    passed_bytes: int
+    deadline: float
+
+
 class CallingStream(Stream[CallingFlow]):
     """A client's connection."""
 
@@ -143,6 +155,7 @@ class CallingStream(Stream[CallingFlow]):
         self._awaited: Pool | None = None
         self._first_lane: CallingLane | None = None
         self._upstream = ""
+        self._last_loss: Loss | None = None
         self._failures = 0
 
     def start(self, datacenter: str) -> None:
@@ -216,12 +229,20 @@ class CallingStream(Stream[CallingFlow]):
         """Continue without the lane, which has closed."""
         self.lane = None
         self.flow.detach()
-        self._set_deadline(max(RESUME_S, self.flow.request.outage_s))
-        if self._get_hello():
-            self._move()
-            self.advance()
-        else:  # an unknown pod may have the first bytes
+        if not self._get_hello():  # an unknown pod may have the first bytes
             self.give_up(Reason.CUT)
+            return
+        last = self._last_loss
+        passed_bytes = self.flow.received + self.flow.sent - self.flow.kept.size
+        is_futile = False
+        if last and last.passed_bytes == passed_bytes and self._loop.now - last.at < STEADY_S:
+            is_futile = True
+            self._deadline = last.deadline
+        self._set_deadline(max(RESUME_S, self.flow.request.outage_s))
+        self._last_loss = Loss(self._loop.now, passed_bytes, self._deadline)
+        if not is_futile:  # otherwise, the next check moves the stream
+            self._move()
+        self.advance()
 
     def give_up(self, reason: Reason) -> None:
         """End without the serving relay's answer, and look for no other lane."""
@@ -338,6 +359,8 @@ class CallingStream(Stream[CallingFlow]):
             if self._is_unwanted() or self._loop.now - self._began_at > OPEN_S:
                 self._fail()
         super()._check()
+        if not self.lane and not self.flow.is_finished:
+            self._move()
 
     def _forget(self) -> None:
         self._stop_waiting()
