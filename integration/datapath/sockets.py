@@ -1,8 +1,11 @@
 """Open both ends of TCP connections in a test, and observe what they receive."""
 
+import fcntl
 import hashlib
+import select
 import socket
 import struct
+import termios
 import threading
 import time
 from contextlib import ExitStack, suppress
@@ -24,9 +27,9 @@ class Received(NamedTuple):
 class Server(ExitStack):
     """A listening socket. Its connections close when the context exits."""
 
-    def __init__(self):
+    def __init__(self, port=0, backlog=4096):
         super().__init__()
-        self.socket = self.enter_context(socket.create_server(("127.0.0.1", 0), backlog=4096))
+        self.socket = self.enter_context(socket.create_server(("127.0.0.1", port), backlog=backlog))
         self.socket.settimeout(WAIT_S)
         self.port = self.socket.getsockname()[1]
 
@@ -38,6 +41,9 @@ class Server(ExitStack):
         connection.settimeout(WAIT_S)
         return connection
 
+    def has_new_connection(self):
+        return bool(select.select([self.socket], [], [], 0)[0])
+
     def open_pair(self, port):
         """Return the client's and the server's end of a connection to a port that leads here."""
         pair = self.connect(port), self.accept()
@@ -46,20 +52,23 @@ class Server(ExitStack):
 
 
 class Balancer(Server):
-    """A Service before the link. After ``lose_node``, it keeps only one of four new connections."""
+    """A Service before the link. New connections go to the port ``target``."""
 
     def __init__(self, target):
         super().__init__()
-        self._target = target
+        self.target = target
         self._losses = 0
         self._keeps_every = 1
         self._closes = False
+        self.accepted = 0
+        self.largest_read = 1 << 16
+        """The balancer closes a connection on which more bytes arrive at once."""
         threading.Thread(target=self._serve, daemon=True).start()
 
-    def lose_node(self):
-        """Forward nothing more on the open connections."""
+    def lose_node(self, keeps_every=4):
+        """Forward nothing more on the open connections, and only one of ``keeps_every`` new ones."""
         self._losses += 1
-        self._keeps_every = 4
+        self._keeps_every = keeps_every
 
     def break_every_other(self, *, closes):
         """Close every other new connection, or leave it without an answer."""
@@ -70,8 +79,9 @@ class Balancer(Server):
         with suppress(OSError):
             for number in range(10_000):
                 client = self.accept()
+                self.accepted += 1
                 if number % self._keeps_every == 0:
-                    server = self.connect(self._target)
+                    server = self.connect(self.target)
                     for pair in ((client, server), (server, client)):
                         threading.Thread(target=self._copy, args=(*pair, self._losses), daemon=True).start()
                 elif self._closes:
@@ -79,8 +89,11 @@ class Balancer(Server):
 
     def _copy(self, source, target, losses):
         with suppress(OSError):
-            while (data := source.recv(1 << 16)) and losses == self._losses:
+            while (data := source.recv(1 << 16)) and losses == self._losses and len(data) <= self.largest_read:
                 target.sendall(data)
+        if losses == self._losses:
+            with suppress(OSError):
+                target.shutdown(socket.SHUT_RDWR)
 
 
 def assert_open(client, server):
@@ -97,6 +110,29 @@ def reset(connection):
 def is_closed(connection):
     """Return whether a connection was reset, or has ended in both directions. The next call still gets the error."""
     return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_CLOSE
+
+
+def wait_for_confirmation(connection):
+    """Wait until the other kernel has confirmed all bytes and the half-close, or the connection has failed."""
+    deadline = time.monotonic() + (connection.gettimeout() or WAIT_S)
+    while any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))) and not is_closed(connection):
+        assert time.monotonic() < deadline, "the other end takes no more bytes"
+        time.sleep(0.005)
+
+
+def fill(connection):
+    """Send zeros until the path to the other end, which doesn't read, has taken none for half a second."""
+    while select.select([], [connection], [], 0.5)[1]:
+        connection.send(bytes(1 << 16))
+
+
+def call(port):
+    """Return what a client receives that sends nothing. On loopback, a reset can already fail its ``connect``."""
+    try:
+        with socket.create_connection(("127.0.0.1", port), WAIT_S) as client:
+            return receive(client)
+    except ConnectionResetError:
+        return describe(b"", RESET)
 
 
 def receive(connection, limit=None, pauses=()):

@@ -7,16 +7,14 @@ on a direct connection deterministic:
 - Linux reports a reset only once, to the reader or to the writer. An end observes a reset if either has got it.
 """
 
-import fcntl
 import random
 import socket
-import termios
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 
-from datapath.sockets import RESET, describe, is_closed, receive, reset
+from datapath.sockets import RESET, describe, receive, reset, wait_for_confirmation
 
 NOISE = random.Random(0).randbytes(51_000_000)  # noqa: S311 - test data
 EDGES = (0, 1, 16 << 10, 64 << 10, 128 << 10, 256 << 10, 512 << 10, 1 << 20)
@@ -149,14 +147,6 @@ def write(connection, own):
         with suppress(OSError):  # the reader gets the reset
             connection.shutdown(socket.SHUT_WR)
     return ""
-
-
-def wait_for_confirmation(connection):
-    """Wait until the other kernel has confirmed all bytes and the half-close, or the connection has failed."""
-    deadline = time.monotonic() + connection.gettimeout() if connection.gettimeout() else float("inf")
-    while any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))) and not is_closed(connection):
-        assert time.monotonic() < deadline, "the other end takes no more bytes"
-        time.sleep(0.005)
 
 
 def wait_for_bytes(connection):

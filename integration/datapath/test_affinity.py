@@ -2,6 +2,7 @@
 
 import pytest
 from datapath.mesh import Mesh
+from datapath.relays import restart_relay
 from datapath.web_pods import get, run_pods
 
 from meshkit.lab import toolchain
@@ -22,8 +23,7 @@ def test_each_client_stays_with_one_pod_while_that_pod_exists(mesh, protocol):
     with run_pods(3) as pods:
         port = mesh.expose(protocol, protocol, {"affinity": True}, eks=[each.port for each in pods])
         chosen = {client: get(port, client=client) for client in CLIENTS}
-        is_one_client = protocol == "tcp" and toolchain.proxy_envoy is toolchain.envoy
-        assert len(set(chosen.values())) == (1 if is_one_client else 3)
+        assert len(set(chosen.values())) == 3
         assert {client: get(port, client=client) for client in CLIENTS} == chosen
 
         removed = next(each for each in pods if (200, each.name) == chosen[CLIENTS[0]])
@@ -33,3 +33,16 @@ def test_each_client_stays_with_one_pod_while_that_pod_exists(mesh, protocol):
         moved = {answer for client, answer in chosen.items() if get(port, client=client) != answer}
         assert moved == {(200, removed.name)}
         assert not [name for each in pods for name in each.headers if "meshkit" in name]
+
+
+def test_clients_keep_their_pods_among_many_and_after_restart(mesh):
+    with run_pods(70) as pods:
+        port = mesh.expose("many", "tcp", {"affinity": True}, eks=[each.port for each in pods])
+        chosen = {client: get(port, client=client) for client in CLIENTS}
+        assert len(set(chosen.values())) > 10
+
+        restart_relay(mesh.server())
+        mesh.targets["many"]["eks"].reverse()
+        mesh.wait_for_states("many", eks="ready")
+
+        assert {client: get(port, client=client) for client in CLIENTS} == chosen

@@ -1,15 +1,15 @@
-"""Test a server that half-closes while the last bytes of a finished upload wait for it in Envoy."""
+"""Test a server that half-closes while the last bytes of a finished upload wait for it in the proxies."""
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from datapath.mesh import wait_for
-from datapath.programs import count_failures
 from datapath.sockets import Server, describe, receive
 from datapath.tcp_scripts import NOISE
 
-SIZES = range(100_000, 700_000, 20_000)
-"""Some of these sizes end in Envoy's own buffer, after they have filled the kernel's."""
+SIZES = range(100_000, 1_300_000, 40_000)
+"""These sizes end in the kernels' buffers, in the serving relay, or beyond the stream's credit."""
 
 
 def upload(client, size, *, waits):
@@ -19,13 +19,14 @@ def upload(client, size, *, waits):
     client.shutdown(socket.SHUT_WR)
 
 
-def count_cut_uploads(mesh, name, *, waits):
-    """Let the servers half-close when the uploads stand still, and read only afterwards."""
+@pytest.mark.parametrize("waits", [False, True], ids=["client ends first", "server ends first"])
+def test_uploads_are_whole_if_server_half_closes_before_reading(mesh, waits):
+    name = f"early-{int(waits)}"
     totals = []
 
     def is_stalled():
-        totals.append(mesh.server().read_stats(f"app.{name}.*cx_tx_bytes_total"))
-        return any(totals[-1].values()) and totals[-10:] == [totals[-1]] * 10
+        totals.append(mesh.count(name)["sent_bytes"])
+        return totals[-10:] == [totals[-1]] * 10
 
     with Server() as server, ThreadPoolExecutor(len(SIZES)) as pool:
         port = mesh.expose(name, "tcp", eks=server.port)
@@ -36,16 +37,8 @@ def count_cut_uploads(mesh, name, *, waits):
             serving.shutdown(socket.SHUT_WR)
             if not waits:
                 assert receive(client) == describe(b"")
+        assert [receive(serving) for _, serving in pairs.values()] == [describe(NOISE[:size]) for size in SIZES]
         for each in uploads:
             each.result()
-        return sum(receive(serving) != describe(NOISE[:size]) for size, (_, serving) in pairs.items())
-
-
-def test_difference_early_half_close_can_cut_upload_and_is_counted(mesh):
-    cut = count_cut_uploads(mesh, "early", waits=False)
-    assert cut
-    wait_for(lambda: sum(errors for errors, _ in count_failures(mesh, "early").values()) >= cut, "the count")
-
-
-def test_uploads_are_whole_if_client_ends_after_server(mesh):
-    assert count_cut_uploads(mesh, "patient", waits=True) == 0
+    wait_for(lambda: not mesh.caller.read()["open"], "the end of all connections")
+    assert [mesh.count(name)[key] for key in ("errors", "resets")] == [0, 0]

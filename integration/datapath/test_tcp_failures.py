@@ -1,23 +1,27 @@
-"""Test resets, lost gateways and denied callers on TCP ports."""
+"""Test refusals, denials and limits on TCP ports."""
 
-import json
-import select
+import os
 import socket
 import ssl
+import time
 from contextlib import suppress
 from dataclasses import replace
 
 import pytest
-from datapath.mesh import CALLER, WAIT_S, Mesh, wait_for
-from datapath.sockets import Server, assert_open, describe, receive, reset
+from datapath.mesh import CALLER, Mesh, wait_for
+from datapath.relays import wait_for_failures
+from datapath.sockets import RESET, Server, assert_open, call, describe, fill, is_closed, receive
 from ports import reserve_port
 
 from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.site_configs import get_identity
-from meshkit.services.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
-from meshkit.services.expose.pod.proxy_names import CLOSED
+from meshkit.services.expose.pod.proxy_names import CLOSED, NO_PODS
+from meshkit.services.expose.pod.relay import frames
 
-NOTHING = describe(b"")
+ONLY_RESET = describe(b"", RESET)
+OTHER = Place("aks", "other")
+DENIAL_S = 5
+"""The time within which a denial must end the caller's open connections."""
 
 
 @pytest.fixture
@@ -26,53 +30,28 @@ def server():
         yield made
 
 
-def count_failures(mesh, name):
-    """Return the errors and resets that ``meshkit traffic`` adds up from both ends."""
-    cut = [each for each in mesh.server().read("/traffic")["cut"] if each["service"] == name]
-    return tuple(sum(each[key] for each in (mesh.count(name), *cut)) for key in ("errors", "resets"))
-
-
-def wait_for_failures(mesh, name, errors, resets):
-    wait_for(lambda: count_failures(mesh, name) == (errors, resets), f"{errors} errors and {resets} resets")
-
-
 def send_request(mesh, name):
     return mesh.caller.read(f"/request?key={mesh.get_key(name)}")
 
 
-@pytest.mark.parametrize("is_half_closed", [False, True])
-@pytest.mark.parametrize("who", ["client", "server"])
-def test_difference_reset_arrives_as_normal_end_and_is_counted(mesh, server, who, is_half_closed):
-    name = f"reset-{who}-{int(is_half_closed)}"
-    for port, ending in ((server.port, "ConnectionResetError"), (mesh.expose(name, "tcp", eks=server.port), "end")):
-        resetting, other = server.open_pair(port)[:: 1 if who == "client" else -1]
-        if is_half_closed:
-            other.shutdown(socket.SHUT_WR)
-            assert receive(resetting) == NOTHING
-        resetting.sendall(b"last words")
-        reset(resetting)
-        assert receive(other) == describe(b"last words", ending)
-    wait_for_failures(mesh, name, 0, 1)
+def add_other_caller(mesh, name):
+    """Let the second namespace call an exposure, and return its port."""
+    mesh.exposures[name] = replace(mesh.exposures[name], callers=(CALLER, OTHER))
+    mesh.apply()
+    wait_for(lambda: mesh.pods[OTHER].read()["imports"][mesh.get_key(name)]["eks"]["state"] == "ready", "the route")
+    mesh.apply()
+    return mesh.get_port(OTHER, name)
 
 
-def test_difference_lost_gateway_ends_connection_normally_and_is_counted(mesh, server):
-    ends = server.open_pair(mesh.expose("gateway", "tcp", eks=server.port))
-    mesh.links["eks"].kill()
-    try:
-        assert [receive(each) for each in ends] == [NOTHING, NOTHING]
-        for each in ends:
-            each.close()
-        wait_for_failures(mesh, "gateway", 1, 1)
-    finally:
-        mesh.links["eks"].start()
+def test_refusal_arrives_as_reset_and_is_counted(mesh):
+    assert call(mesh.expose("refusing", "tcp", eks=reserve_port())) == ONLY_RESET
+    wait_for_failures(mesh, "refusing", errors=1, resets=0)
+    assert "refused" in send_request(mesh, "refusing")["error"]
 
 
-def test_difference_refusal_arrives_as_normal_end_and_is_counted(mesh, server):
-    port = mesh.expose("refusing", "tcp", eks=reserve_port())
-    with server.connect(port) as client:
-        assert receive(client) == NOTHING
-    wait_for(lambda: count_failures(mesh, "refusing")[0] == 1, "an error")
-    assert "Connection_refused" in send_request(mesh, "refusing")["error"]
+def test_lack_of_pods_arrives_as_reset_and_is_counted(mesh):
+    assert call(mesh.expose("empty", "tcp", state=NO_PODS, eks=[])) == ONLY_RESET
+    wait_for_failures(mesh, "empty", errors=1, resets=0)
 
 
 def test_agent_tests_the_path_of_applications(mesh, server):
@@ -81,66 +60,106 @@ def test_agent_tests_the_path_of_applications(mesh, server):
     assert mesh.count("tested")["requests"] == 1
 
 
-def test_denied_caller_reaches_no_server_but_keeps_open_connections(mesh, server):
-    port = mesh.expose("denied", "tcp", eks=server.port)
-    pair = server.open_pair(port)
-    mesh.intentions = [(get_identity(CALLER), "deny"), ("*", "allow")]
-    try:
-        mesh.apply()
-        mesh.wait_for_states("denied", eks="denied")
-        assert receive(server.connect(port)) == NOTHING
-        assert not select.select([server.socket], [], [], 0)[0]
-        wait_for_failures(mesh, "denied", 1, 0)
-        assert_open(*pair)
-    finally:
-        mesh.intentions = [("*", "allow")]
-        mesh.apply()
+def test_server_gets_one_connection_for_each_client_and_none_for_spare_lanes(mesh, server):
+    port = mesh.expose("asked", "tcp", eks=server.port)
+    assert not server.has_new_connection()
+    clients = [server.connect(port) for _ in range(20)]
+    for number, client in enumerate(clients):
+        client.sendall(bytes([number]))
+    assert sorted(server.accept().recv(1)[0] for _ in clients) == list(range(20))
+    server.open_pair(port)
+    mesh.apply()
+    assert not server.has_new_connection()
 
 
-def greet(mesh, server, place, alpn):
-    """Connect to the serving proxy with a namespace's certificate. Return what arrives from a server that greets."""
+def deny_by_intention(mesh):
+    mesh.server().tell(intentions=[(get_identity(CALLER), "deny"), ("*", "allow")])
+
+
+def remove_from_callers(mesh):
+    """Change only the serving proxy, so that the caller still tries."""
+    mesh.exposures["denied"] = replace(mesh.exposures["denied"], callers=(OTHER,))
+    mesh.server().tell(config=mesh._create_config(mesh.server().place))
+
+
+@pytest.mark.parametrize("deny", [deny_by_intention, remove_from_callers])
+def test_denial_resets_only_the_connections_of_that_caller(tmp_path, server, deny):
+    with Mesh(tmp_path, callers=(CALLER, OTHER)) as mesh:
+        port = mesh.expose("denied", "tcp", eks=server.port)
+        other_port = add_other_caller(mesh, "denied")
+        allowed = server.open_pair(other_port)
+        idle = server.open_pair(port)
+        paused = server.open_pair(port)
+        for end in paused:
+            fill(end)
+
+        deadline = time.monotonic() + DENIAL_S
+        deny(mesh)
+        wait_for(lambda: all(map(is_closed, idle + paused)), "the resets")
+
+        assert time.monotonic() < deadline
+        assert {receive(end).ending for end in idle + paused} == {RESET}
+        assert call(port) == ONLY_RESET
+        assert not server.has_new_connection()
+        wait_for_failures(mesh, "denied", errors=3, resets=2)
+        assert_open(*allowed)
+        server.open_pair(other_port)
+
+
+def can_open_stream(mesh, server, place):
+    """Start a stream on a lane with a namespace's certificate. Return whether the relay connects to the server."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cadata=mesh.authority.pem)
-    context.set_alpn_protocols([alpn, ANY_TCP_PORT])
+    context.set_alpn_protocols([frames.ALPN])
     if place:
         file = mesh.caller.folder / "other.pem"
         file.write_text("".join(mesh.authority.issue(place).values()))
         context.load_cert_chain(file)
-    plain = server.connect(mesh.server().ports["MESH_PORT"])
-    with suppress(OSError), context.wrap_socket(plain, do_handshake_on_connect=False) as client:
-        client.setblocking(False)  # noqa: FBT003 - the only form
-        with suppress(ssl.SSLWantReadError):
-            client.do_handshake()  # only the first message, so that the server greets before the proxy knows the caller
-        if server.socket in select.select([server.socket, client], [], [], WAIT_S)[0]:
-            server.accept().sendall(b"secret")
-        client.settimeout(WAIT_S)
-        client.do_handshake()
-        return client.recv(100)
-    return b""
+    key = mesh.get_key("guarded")
+    request = frames.Request(os.urandom(16), b"", 0, 0, 0, is_known=False, is_http=False, key=key, client="127.0.0.1")
+    parser = frames.FrameParser()
+    with suppress(OSError), context.wrap_socket(server.connect(mesh.server().ports["MESH_PORT"])) as lane:
+        lane.sendall(frames.encode(frames.OPEN, request.encode()))
+        while data := lane.recv(1024):
+            if answers := {kind for kind, _ in parser.parse(data)} & {frames.OPENED, frames.RESET}:
+                return answers == {frames.OPENED}
+    return False
 
 
 @pytest.mark.parametrize(
     ("place", "allowed", "expected"),
     [
-        (CALLER, [("*", "allow")], b"secret"),
-        (Place("aks", "other"), [("*", "allow")], b""),
-        (None, [("*", "allow")], b""),
-        (CALLER, [], b""),
-        (Place("aks", "other"), [], b""),
+        (CALLER, [("*", "allow")], True),
+        (OTHER, [("*", "allow")], False),
+        (None, [("*", "allow")], False),
+        (CALLER, [], False),
+        (OTHER, [], False),
     ],
     ids=["caller", "other namespace", "no certificate", "caller while none is allowed", "other while none is allowed"],
 )
-def test_only_allowed_certificate_gets_greeting(mesh, server, place, allowed, expected):
-    mesh.expose("greeting", "tcp", eks=server.port)
+def test_only_allowed_certificate_reaches_server(mesh, server, place, allowed, expected):
+    mesh.expose("guarded", "tcp", eks=server.port)
     mesh.intentions = allowed
     try:
         mesh.apply()
-        alpn = get_alpn(mesh.get_key("greeting"), get_identity(CALLER))
-        assert greet(mesh, server, place, alpn) == expected
+        assert can_open_stream(mesh, server, place) == expected
+        assert server.has_new_connection() == expected
     finally:
         mesh.intentions = [("*", "allow")]
         mesh.apply()
+
+
+def test_connection_to_removed_port_may_finish(mesh, server):
+    port = mesh.expose("removed", "tcp", eks=server.port)
+    client, serving = server.open_pair(port)
+    del mesh.exposures["removed"]
+    mesh.apply()
+    with pytest.raises(ConnectionRefusedError):
+        call(port)
+    assert_open(client, serving)
+    client.shutdown(socket.SHUT_WR)
+    assert receive(serving) == describe(b"")
 
 
 def test_open_connection_survives_changes_of_configuration(mesh, server):
@@ -151,9 +170,9 @@ def test_open_connection_survives_changes_of_configuration(mesh, server):
         pod.tell(leaf=mesh.authority.issue(place))
     mesh.rules["drained"] = {"steady": ["eks"]}
     mesh.apply()
-    assert receive(server.connect(port)) == NOTHING
-    assert mesh.caller.read()["open"] == {f"to.{mesh.get_key('steady')}.eks": 1}
-    assert mesh.server().read()["open"] == {f"app.{mesh.get_key('steady')}": 1}
+    assert call(port) == ONLY_RESET
+    assert mesh.caller.read()["open"][f"to.{mesh.get_key('steady')}.eks"] == 1
+    assert mesh.server().read()["open"][f"app.{mesh.get_key('steady')}"] == 1
     mesh.rules["drained"] = {}
     mesh.apply()
     mesh.wait_for_states("steady", eks="ready")
@@ -161,30 +180,17 @@ def test_open_connection_survives_changes_of_configuration(mesh, server):
     assert_open(*pair)
 
 
-def test_proxies_have_no_idle_timeout(mesh, server):
-    mesh.expose("idle", "tcp", eks=server.port)
-    for pod in mesh.pods.values():
-        listeners = json.loads((pod.folder / "listeners.json").read_text())["resources"]
-        filters = [each for one in listeners for chain in one["filter_chains"] for each in chain.get("filters", ())]
-        assert {each["typed_config"]["idle_timeout"] for each in filters if each["name"] == "tcp"} == {"0s"}
-
-
 def test_limit_refuses_only_further_connections_of_one_caller(tmp_path, server):
-    other = Place("aks", "other")
-    with Mesh(tmp_path, callers=(CALLER, other), connections=5) as mesh:
+    with Mesh(tmp_path, callers=(CALLER, OTHER), connections=5) as mesh:
         port = mesh.expose("full", "tcp", eks=server.port)
         free = mesh.expose("free", "tcp", eks=server.port)
         pairs = [server.open_pair(port) for _ in range(5)]
-        assert receive(server.connect(port)) == NOTHING
+        assert call(port) == ONLY_RESET
         server.open_pair(free)
         for pair in pairs:
             assert_open(*pair)
         limit = f"to.{mesh.get_key('full')}.eks"
         wait_for(lambda: mesh.caller.read()["reached_limits"] == [limit], "the report of the limit")
-        wait_for_failures(mesh, "full", 1, 0)
-        mesh.exposures["full"] = replace(mesh.exposures["full"], callers=(CALLER, other))
-        mesh.apply()
-        wait_for(lambda: mesh.pods[other].read()["imports"][mesh.get_key("full")]["eks"]["weight"], "the route")
-        mesh.apply()
-        server.open_pair(mesh.get_port(other, "full"))
+        wait_for_failures(mesh, "full", errors=1, resets=0)
+        server.open_pair(add_other_caller(mesh, "full"))
         assert send_request(mesh, "full")["error"] == CLOSED

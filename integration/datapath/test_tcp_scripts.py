@@ -1,12 +1,14 @@
 """Play seeded scripts directly and through the proxies, and require the same observations on both ends."""
 
 import random
-import threading
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from threading import Semaphore
 
 import pytest
 from datapath.exported_mesh import ExportedMesh
-from datapath.mesh import Mesh, wait_for
+from datapath.mesh import wait_for
+from datapath.relays import create_impatient_mesh, restart_gateways, restart_relay
 from datapath.sockets import RESET, Server
 from datapath.tcp_scripts import CLEAN_PAIRS, create_script, play, predict
 
@@ -20,15 +22,14 @@ def create_scripts(seeds, **options):
 
 def play_all(scripts, open_pair):
     """Return the observations by seed. The connections run at the same time, so they also compete for the proxies."""
-    pairing = threading.Lock()
-
-    def play_one(seed):
-        with pairing:
-            ends = open_pair(seed)
-        return play(scripts[seed], *ends)
-
+    free_players = Semaphore(PLAYERS)
+    playing = {}
     with ThreadPoolExecutor(PLAYERS) as pool:
-        return dict(zip(scripts, pool.map(play_one, scripts), strict=True))
+        for seed, script in scripts.items():
+            free_players.acquire()
+            playing[seed] = pool.submit(play, script, *open_pair(seed))
+            playing[seed].add_done_callback(lambda _: free_players.release())
+    return {seed: each.result() for seed, each in playing.items()}
 
 
 def play_through(scripts, server, port):
@@ -36,15 +37,14 @@ def play_through(scripts, server, port):
     return play_all(scripts, lambda _: (server.connect(port), server.accept()))
 
 
-def play_with_killed_gateways(scripts, server, mesh, name):
-    """Kill and restart the gateways before one in 25 scripts, while the earlier ones run."""
+def play_with_restarts(scripts, server, mesh, name, restart):
+    """Restart a hop before one in 25 scripts, while the earlier ones run."""
     port = mesh.expose(name, "tcp", eks=server.port)
-    kills = random.Random(min(scripts)).sample(list(scripts), len(scripts) // 25)  # noqa: S311 - test data
+    moments = random.Random(min(scripts)).sample(list(scripts), len(scripts) // 25)  # noqa: S311 - test data
 
     def open_pair(seed):
-        if seed in kills:
-            mesh.links["eks"].kill()
-            mesh.links["eks"].start()
+        if seed in moments:
+            restart()
             mesh.wait_for_states(name, eks="ready")
         return server.open_pair(port)
 
@@ -67,7 +67,7 @@ def compare_with_direct(mesh, name, seeds, *, kills_gateways):
     with Server() as server:
         direct = play_through(scripts, server, server.port)
         if kills_gateways:
-            exposed = play_with_killed_gateways(scripts, server, mesh, name)
+            exposed = play_with_restarts(scripts, server, mesh, name, partial(restart_gateways, mesh))
         else:
             exposed = play_through(scripts, server, mesh.expose(name, "tcp", eks=server.port))
     assert find_differences(scripts, direct) == {}
@@ -82,6 +82,19 @@ def test_ends_observe_what_they_do_on_a_direct_connection(mesh):
 
 def test_killed_gateways_change_no_observation(mesh):
     compare_with_direct(mesh, "gateways", range(300, 450), kills_gateways=True)
+
+
+@pytest.mark.parametrize("datacenter", ["aks", "eks"], ids=["calling", "serving"])
+def test_killed_relay_leaves_first_bytes_and_reset(tmp_path, datacenter):
+    scripts = create_scripts(range(500, 575))
+    with create_impatient_mesh(tmp_path) as mesh, Server() as server:
+        observed = play_with_restarts(scripts, server, mesh, "killed", partial(restart_relay, mesh.server(datacenter)))
+        wait_for_last_stream(mesh)
+    differences = find_differences(scripts, observed)
+    assert differences
+    for seed, (found, expected) in differences.items():
+        for received, whole, sender in zip(found, expected, reversed(scripts[seed]), strict=True):
+            assert received in (whole, sender.describe_start(received.size, RESET)), seed
 
 
 def test_counters_have_every_byte_and_no_error(mesh):
