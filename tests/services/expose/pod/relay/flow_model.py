@@ -17,6 +17,7 @@ from meshkit.services.expose.pod.relay.frames import FrameParser, ProtocolError,
 IDENTITY = "spiffe://test/caller"
 ATTEMPTS = 3
 MAX_ROUNDS = 10_000
+READ_BYTES = 128 << 10
 
 Item = TypeVar("Item")
 
@@ -161,9 +162,10 @@ class Stream:
             self.lane.close()
 
     def _send(self, count: int) -> None:
-        if data := self.plan[self.written : self.written + count]:
-            self.written += len(data)
-            self.flow.send(data)
+        data = self.plan[self.written : self.written + count]
+        self.written += len(data)
+        for start in range(0, len(data), READ_BYTES):
+            self.flow.send(data[start : start + READ_BYTES])
 
     def _end(self) -> None:
         self.has_ended = True

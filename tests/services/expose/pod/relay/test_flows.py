@@ -116,6 +116,10 @@ def test_refused_stream_gives_no_new_credit() -> None:
     assert [POSITIONS.unpack(payload)[1] for kind, payload in output if kind == frames.CREDIT] == [FIRST_WINDOW]
 
 
+def test_serving_flow_answers_open_while_application_has_not_accepted() -> None:
+    assert _serve(Frames()).needs_confirmation
+
+
 def test_bytes_that_arrived_before_opening_are_confirmed_again() -> None:
     flow = _serve(Frames())
     flow.receive(frames.DATA, b"early")
