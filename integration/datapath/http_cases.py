@@ -165,5 +165,11 @@ SAME = {
     "refused WebSocket": Exchange(
         request("GET /", "Connection: Upgrade", "Upgrade: websocket"), response("401 Who"), closes=True
     ),
+    **{
+        f"WebSocket that gets {status}": Exchange(
+            request("GET /", "Connection: Upgrade", "Upgrade: websocket"), response(status, body=MEGABYTE), closes=True
+        )
+        for status in ("200 OK", "302 Found")
+    },
     "refused CONNECT": Exchange(build("CONNECT a:1 HTTP/1.1", "Host: a:1"), response("403 No"), closes=True),
 }

@@ -74,10 +74,6 @@ DIFFERENT = {
         Exchange(request("POST /", UPGRADE, "Upgrade: tcp", CHUNKED) + chunk(b"a")),
         refuse(501, "direct_response"),
     ),
-    "upgrade: WebSocket that gets 200": (
-        Exchange(request("GET /", UPGRADE, "Upgrade: websocket"), closes=True),
-        {"error": "200 source websocket_handshake_unsuccessful"},
-    ),
     "connection: HTTP/1.0 client": (
         Exchange(build("GET / HTTP/1.0")),
         {"request line": "GET / HTTP/1.1", "request headers": ["host: 127.0.0.1"], "response line": "HTTP/1.0 200 OK"},

@@ -374,25 +374,35 @@ def test_difference_interim_responses_after_the_first_are_dropped(paths):
     assert (direct, proxied) == (["103", "103", "200"], ["103", "200"])
 
 
-def test_difference_half_done_body_without_framing_looks_complete_after_a_reset(paths):
-    """A TCP port can't pass a reset on either. Only a length or chunks show the abort, as the cases in SAME verify."""
+@pytest.mark.parametrize(
+    ("sent", "answer"),
+    [
+        (request(), response("200 OK", "Connection: close", body=None)),
+        (offer("websocket"), response("101 Switching", UPGRADE, "Upgrade: websocket", body=None)),
+    ],
+    ids=["body without framing", "tunnel"],
+)
+def test_difference_reset_of_a_server_looks_like_its_close(paths, sent, answer):
+    """Only a length or chunks show the abort, as the cases in SAME verify."""
     has_head = threading.Semaphore(0)
 
     def client(peer):
-        peer.send(request())
+        peer.send(sent)
         head = peer.read_head()
         has_head.release()
-        return peer.read_rest(head, "GET")["body"]
+        with suppress(ConnectionResetError):
+            return peer.file.read() if "101" in head["line"] else peer.read_rest(head, "GET")["body"]
+        return None
 
     def script(peer):
         peer.read()
-        peer.send(response("200 OK", "Connection: close", body=None) + b"part")
+        peer.send(answer + b"part")
         assert has_head.acquire(timeout=WAIT_S)
         peer.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         peer.close()
 
-    assert talk(paths.server, paths.server.port, client, script)[0] is None
-    assert talk(paths.server, paths.http, client, script)[0] == b"part"
+    (direct, _), (proxied, _) = paths.contrast(client, script)
+    assert (direct, proxied) == (None, b"part")
 
 
 def test_difference_connection_of_a_client_is_not_that_of_the_server(paths):

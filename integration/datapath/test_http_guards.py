@@ -189,6 +189,12 @@ def test_refused_websocket_carries_no_request_without_a_token(server, guarded, s
     assert rest == b""
 
 
+def test_difference_websocket_that_gets_200_loses_the_body_with_jwts(server, guarded):
+    port, token = guarded
+    seen = exchange(server, port, Exchange(request("GET /", token, UPGRADE, "Upgrade: websocket"), closes=True))
+    assert seen["error"] == "200 destination websocket_handshake_unsuccessful"
+
+
 @pytest.mark.parametrize(
     "lines",
     [("GET / HTTP/1.1", UPGRADE, f"Upgrade: {each}") for each in ("tcp", "websocket, tcp")]

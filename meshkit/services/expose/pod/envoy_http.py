@@ -12,6 +12,7 @@ from meshkit.services.expose.pod.envoy_parts import (
     TYPES,
     create_extension,
     create_header,
+    create_replacement,
     create_source,
     typed,
 )
@@ -58,7 +59,11 @@ RUNTIME = {
         ]
     },
 }
-"""The settings that Envoy reads only at its start."""
+"""The settings that Envoy reads only at its start.
+
+With ``allow_multiplexed_upstream_half_close``, an HTTP/2 upload would outlast its response. But each early response in
+HTTP/1 would then count as a failed connection, and Envoy would skip healthy pods.
+"""
 
 FRAME_LIMITS = {
     "max_outbound_control_frames": 10_000,
@@ -94,9 +99,16 @@ OUTGROWN = {"status_code_filter": {"comparison": {"op": "EQ", "value": {"default
 BROKEN = {"response_flag_filter": {"flags": ["UC", "UR", "LR", "UPE"]}}
 """The failures after which the application may have run a request, so that it must not overflow."""
 
-UPGRADES = [{"upgrade_type": "websocket"}, {"upgrade_type": "CONNECT"}]
+ANY_UPGRADE = "any"
+UPGRADES = [{"upgrade_type": ANY_UPGRADE}, {"upgrade_type": "CONNECT"}]
+"""Envoy admits only listed upgrades, so all have one name until the router has seen them.
+
+A router that sees the name ``websocket`` drops the body of a response with status 2xx or 3xx.
+"""
+
 GRPC_STATS = create_extension("grpc", "filters.http.grpc_stats.v3.FilterConfig")
 ROUTER = create_extension("router", "filters.http.router.v3.Router", suppress_envoy_headers=True)
+MUTATION = "filters.http.header_mutation.v3.HeaderMutation"
 MANAGER = "filters.network.http_connection_manager.v3.HttpConnectionManager"
 
 JWT_KIND = "filters.http.jwt_authn.v3.JwtAuthentication"
@@ -209,6 +221,7 @@ def create_refuser(view: View) -> Json:
         route_config={"virtual_hosts": [{"name": "refusals", "domains": ["*"], "routes": routes}]},
         early_header_mutation_extensions=[_create_header_keeper([])],
         http_filters=[ROUTER],
+        proxy_100_continue=True,
         upgrade_configs=UPGRADES,
         common_http_protocol_options=MAX_HEADERS | {"max_requests_per_connection": 1},
         max_request_headers_kb=MAX_HEADERS_KIB,
@@ -216,6 +229,7 @@ def create_refuser(view: View) -> Json:
         http2_protocol_options=create_http2(view.limits["window_bytes"]),
         server_header_transformation="PASS_THROUGH",
         local_reply_config={"mappers": [{"filter": ALWAYS, "headers_to_add": [reason]}]},
+        **LINGER,
     )
 
 
@@ -237,7 +251,7 @@ def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: S
         "stat_prefix": side,
         "rds": {"route_config_name": side, "config_source": create_source(side)},
         "early_header_mutation_extensions": [_create_header_keeper(mutations)],
-        "http_filters": [*filters, _create_header_restorer(), ROUTER],
+        "http_filters": [*filters, _create_header_restorer(), _create_forwarder()],
         "upgrade_configs": UPGRADES,
         "common_http_protocol_options": MAX_HEADERS,
         "max_request_headers_kb": MAX_HEADERS_KIB,
@@ -255,10 +269,10 @@ def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: S
 
 
 def _create_header_keeper(mutations: Sequence[Json]) -> Json:
-    """Return an extension that copies the headers in ``KEPT``. Envoy admits only listed upgrades, so it renames all."""
+    """Return an extension that copies the headers in ``KEPT``, and renames an upgrade."""
     copies = [{"append": create_header(copy, f"%REQ({name})%")} for name, copy in KEPT.items()]
     kind = "http.early_header_mutation.header_mutation.v3.HeaderMutation"
-    changes = [{"remove": "x-forwarded-proto"}, _replace("upgrade", "websocket")]
+    changes = [{"remove": "x-forwarded-proto"}, {"append": create_replacement("upgrade", ANY_UPGRADE)}]
     return create_extension("keep", kind, mutations=[*mutations, *copies, *changes])
 
 
@@ -267,16 +281,21 @@ def _create_header_restorer() -> Json:
     changes = [
         {"remove": "x-forwarded-proto"},
         *({"append": create_header(name, f"%REQ({KEPT[name]})%")} for name in ("x-forwarded-proto", "referer")),
-        _replace("upgrade", f"%REQ({KEPT['upgrade']})%"),
-        *({"remove": copy} for copy in KEPT.values()),
+        *({"remove": copy} for name, copy in KEPT.items() if name != "upgrade"),
     ]
     mutations = {"request_mutations": changes, "request_trailers_mutations": [{"remove": SERVICE_HEADER}]}
-    return create_extension("restore", "filters.http.header_mutation.v3.HeaderMutation", mutations=mutations)
+    return create_extension("restore", MUTATION, mutations=mutations)
 
 
-def _replace(name: str, value: str) -> Json:
-    """Return a mutation that changes a header only if it exists."""
-    return {"append": create_header(name, value) | {"append_action": "OVERWRITE_IF_EXISTS"}}
+def _create_forwarder() -> Json:
+    """Return a router that gives an upgrade its first name while it sends the request."""
+    copy = KEPT["upgrade"]
+    changes = [{"append": create_replacement("upgrade", f"%REQ({copy})%")}, {"remove": copy}]
+    filters = [
+        create_extension("restore", MUTATION, mutations={"request_mutations": changes}),
+        create_extension("codec", "filters.http.upstream_codec.v3.UpstreamCodec"),
+    ]
+    return ROUTER | {"typed_config": ROUTER["typed_config"] | {"upstream_http_filters": filters}}
 
 
 def _create_reply_mapper(side: str, condition: Json, *headers: Json) -> Json:

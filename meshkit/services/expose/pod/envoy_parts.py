@@ -62,6 +62,11 @@ def create_header(name: str, value: str) -> Json:
     return {"header": {"key": name, "value": value}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
 
 
+def create_replacement(name: str, value: str) -> Json:
+    """Return a header that is set only if another one has its name."""
+    return create_header(name, value) | {"append_action": "OVERWRITE_IF_EXISTS"}
+
+
 def create_state(key: str, value: str, **more: Any) -> Json:
     """Return a value for a filter that sets filter state. ``value`` is a format string."""
     return {"object_key": key, "format_string": {"text_format_source": {"inline_string": value}}, **more}

@@ -12,7 +12,14 @@ from typing import Any
 from meshkit.services.expose.pod import envoy_telemetry
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HASH_POLICY, USE_HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_http import CLIENT_HEADER, CLOSE, KEPT, NO_RETRY_HEADER, PREFIX
-from meshkit.services.expose.pod.envoy_parts import TYPES, USUAL_ATTEMPTS, Attempts, create_header, typed
+from meshkit.services.expose.pod.envoy_parts import (
+    TYPES,
+    USUAL_ATTEMPTS,
+    Attempts,
+    create_header,
+    create_replacement,
+    typed,
+)
 from meshkit.services.expose.pod.envoy_serving import get_serving_attempts
 from meshkit.services.expose.pod.peer_routing import Routing, Routings
 from meshkit.services.expose.pod.proxy_names import (
@@ -140,12 +147,12 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
         routes = [{"match": _match_connect(key), **forward}]
     elif export["jwt"]:
         # If the application ignores an upgrade, the next bytes reach it as requests whose tokens nothing has checked.
-        # Only for WebSockets, Envoy holds these bytes back until the application has switched protocols.
+        # Only for the name websocket, Envoy 1.36 holds these bytes back until the application has switched protocols.
         other = {"name": KEPT["upgrade"], "string_match": {"exact": "websocket", "ignore_case": True}}
         refusal = _respond(HTTPStatus.FORBIDDEN, "a port that requires JWTs allows no tunnels except WebSockets\n")
         routes = [
             {"match": _match(key, other | {"invert_match": True}), **refusal},
-            {"match": _match(key), **forward},
+            {"match": _match(key), **forward, "request_headers_to_add": [create_replacement("upgrade", "websocket")]},
             {"match": _match_connect(key), **refusal},
         ]
     else:
