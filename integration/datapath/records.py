@@ -125,7 +125,8 @@ class FaultyLink(ThreadedServer):
                 fault = self.fault if len(data) > self.LARGE else ""
                 if fault == "hangs":
                     return
-                if fault == "resets":
+                if fault == "closes once":
+                    self.fault = ""
                     break
                 if fault == "slow":
                     time.sleep(DELAY_S)
@@ -134,10 +135,10 @@ class FaultyLink(ThreadedServer):
 
 
 @contextmanager
-def insert_link(mesh):
-    """Yield a faulty link before the gateways to eks."""
+def insert_link(mesh, create=FaultyLink):
+    """Yield a link before the gateways to eks."""
     gateways = mesh.links["eks"]
-    with FaultyLink(gateways.port) as link, ExitStack() as stack:
+    with create(gateways.port) as link, ExitStack() as stack:
         stack.callback(mesh.apply)
         stack.callback(setattr, gateways, "port", gateways.port)
         gateways.port = link.port

@@ -13,6 +13,11 @@ from datapath.mesh import Mesh, wait_for
 from datapath.sockets import WAIT_S
 from ports import reserve_port
 
+from meshkit.lab import toolchain
+
+LOGS = ("envoy.log", "agent.out")
+"""The output of the containers that log HTTP requests and TCP connections."""
+
 
 class StatusHandler(BaseHTTPRequestHandler):
     """Responds with the status that the path ends with. /header/N/ and /trailer/N/ add the gRPC status N."""
@@ -30,10 +35,12 @@ class StatusHandler(BaseHTTPRequestHandler):
         self.wfile.write(f"5\r\nhello\r\n0\r\n{trailer}\r\n".encode())
 
 
-@pytest.fixture(scope="module")
-def mesh(tmp_path_factory):
-    with Mesh(tmp_path_factory.mktemp("mesh"), servers=("eks", "gke")) as made:
-        yield made
+@pytest.fixture(scope="module", params=[toolchain.proxy_envoy, pytest.param(toolchain.envoy, marks=pytest.mark.long)])
+def mesh(request, tmp_path_factory):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(toolchain, "proxy_envoy", request.param)
+        with Mesh(tmp_path_factory.mktemp("mesh"), servers=("eks", "gke")) as made:
+            yield made
 
 
 @pytest.fixture(scope="module")
@@ -63,15 +70,15 @@ def get(port, path, headers=None):
 
 
 def expect_refusal(port):
-    with socket.create_connection(("127.0.0.1", port), timeout=WAIT_S) as client, suppress(ConnectionResetError):
-        assert client.recv(1) == b""
+    with pytest.raises(ConnectionResetError), socket.create_connection(("127.0.0.1", port), timeout=WAIT_S) as client:
+        client.recv(1)
 
 
 def read_lines(pod, name, count):
     """Wait for a number of lines about an exposure, and return all that it has."""
 
     def read():
-        complete = (pod.folder / "envoy.log").read_text().split("\n")[:-1]
+        complete = [line for log in LOGS for line in (pod.folder / log).read_text().split("\n")[:-1]]
         return [each for each in map(json.loads, complete) if each["exposure"] == name]
 
     wait_for(lambda: len(read()) >= count, f"{count} lines about {name} in {pod.place}")
@@ -170,7 +177,9 @@ def test_errors_contain_denied_requests(mesh, web):
         mesh.apply()
 
     assert select(read_lines(mesh.caller, "denied", 1), "status") == [(403,)]
-    assert read_lines(mesh.server(), "denied", 1)[0]["reason"].startswith("rbac_access_denied")
+    (line,) = read_lines(mesh.server(), "denied", 1)
+    assert line["reason"].startswith("rbac_access_denied")
+    assert line["datacenter"] == "aks"
 
 
 def test_failed_tcp_connection_is_logged_and_still_counted(mesh):
@@ -178,14 +187,9 @@ def test_failed_tcp_connection_is_logged_and_still_counted(mesh):
 
     expect_refusal(mesh.expose("closed", "tcp", eks=reserve_port()))
 
-    assert "UF" in read_lines(mesh.server(), "closed", 1)[0]["flags"]
-    pages = (mesh.caller, "flows"), (mesh.server(), "cut")
-
-    def count_errors():
-        flows = (each for pod, key in pages for each in pod.read("/traffic")[key])
-        return sum(each["errors"] for each in flows if each["service"] == "closed")
-
-    wait_for(lambda: count_errors() == 1, "the error in the counters")
+    for pod in (mesh.caller, mesh.server()):
+        assert select(read_lines(pod, "closed", 1), "flags", "reason") == [("UF", "refused")]
+    wait_for(lambda: mesh.count("closed")["errors"] == 1, "the error in the counters")
 
 
 @pytest.mark.parametrize(("protocol", "key", "value"), [("tcp", "flags", "NC"), ("http", "status", 503)])

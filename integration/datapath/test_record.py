@@ -68,11 +68,11 @@ def test_faults_of_the_link_are_between_the_proxies(mesh, application):
     with records.insert_link(mesh) as link:
         port = mesh.expose("link", "http", eks=application.port)
         observed = []
-        for link.fault in ("hangs", "resets", "slow"):
-            observed.append(call(port, f"/link-{link.fault}", get_timeout_s(link.fault), padding="x" * link.LARGE))
+        for link.fault, path in (("slow", "/link-slow"), ("closes once", "/link-closes"), ("hangs", "/link-hangs")):
+            observed.append(call(port, path, get_timeout_s(path), padding="x" * link.LARGE))
         found = wait_for_requests(mesh, "link", 3)
-    assert observed == ["abandoned", "failed", "ok"]
-    assert list(map(describe, found)) == [(each, "between") for each in ("abandoned", "failed", "slow")]
+    assert observed == ["ok", "ok", "abandoned"]
+    assert list(map(describe, found)) == [("slow", "between"), ("ok", ""), ("abandoned", "between")]
 
 
 def test_faults_of_callers_differ_from_streams_and_port_checks(mesh, application):
@@ -94,7 +94,7 @@ def test_faults_of_callers_differ_from_streams_and_port_checks(mesh, application
 
     assert found == [("abandoned", "caller"), ("failed", "caller"), ("ok", ""), ("ok", ""), ("slow", "caller")]
     unused = read_record(mesh, "callers").unused_connections
-    assert sorted(each.reason.split()[2] for each in unused) == ["closed", "reset"]
+    assert [each.reason for each in unused] == ["the caller ended the connection without a request"] * 2
 
 
 def test_record_has_only_the_path_and_the_trace_id_of_users_requests(mesh, application):
@@ -203,6 +203,16 @@ def test_busy_port_keeps_rare_failures_and_joined_samples(mesh, application):
     assert len(busy) < sent
     assert sum(each.weight for each in busy) == pytest.approx(sent, rel=0.5)
     assert all(each.serving_proxy for each in busy[-20:])
+
+
+@pytest.mark.parametrize("find_envoy", [toolchain.proxy_envoy, pytest.param(toolchain.envoy, marks=pytest.mark.long)])
+def test_serving_proxy_names_the_calling_datacenter_and_the_gateway(tmp_path, monkeypatch, application, find_envoy):
+    monkeypatch.setattr(toolchain, "proxy_envoy", find_envoy)
+    with Mesh(tmp_path) as mesh:
+        assert call(mesh.expose("named", "http", eks=application.port)) == "ok"
+        wait_for(lambda: mesh.server().read("/requests")["requests"], "the serving proxy's entry")
+        (entry,) = mesh.server().read("/requests")["requests"]
+    assert (entry["side"], entry["datacenter"], entry["downstream"]) == ("serving", "aks", "127.0.0.1")
 
 
 @pytest.mark.long

@@ -1,12 +1,13 @@
 """Test that a change leaves other Services and open connections alone, and that Envoy keeps nothing of it."""
 
-from contextlib import closing
+from contextlib import ExitStack, closing
+from dataclasses import replace
 from http.client import HTTPConnection
 
 import pytest
 from datapath.exported_mesh import ExportedMesh
-from datapath.mesh import read_json, wait_for
-from datapath.sockets import WAIT_S, Server, assert_open, describe, receive
+from datapath.mesh import Mesh, read_json, wait_for
+from datapath.sockets import WAIT_S, Server, assert_open
 from datapath.web_pods import run_pods
 
 
@@ -28,10 +29,9 @@ def count_parts(mesh):
     return [len(pod.read_stats(pattern)) for pod in mesh.pods.values() for pattern in patterns]
 
 
-def test_rollout_changes_only_the_listeners_of_its_service_and_leaves_nothing(mesh):
+def test_rollout_of_members_changes_no_listener_of_envoy_and_leaves_nothing(mesh):
     with Server() as server:
         steady = server.open_pair(mesh.expose("steady", "tcp", eks=server.port))
-        other = server.open_pair(mesh.export_members("other", server.port, ["a"])["a"])
         first = server.open_pair(mesh.export_members("rolling", server.port, ["pod-0"])["pod-0"])
         parts = count_parts(mesh)
         before = [read_listeners(pod) for pod in mesh.pods.values()]
@@ -40,17 +40,63 @@ def test_rollout_changes_only_the_listeners_of_its_service_and_leaves_nothing(me
             for end in server.open_pair(mesh.export_members("rolling", server.port, [name])[name]):
                 end.close()
 
-        after = [read_listeners(pod) for pod in mesh.pods.values()]
-        changed = [{name for name in old if old[name] != new[name]} for old, new in zip(before, after, strict=True)]
-        assert changed == [{f"import.{first[0].getpeername()[1]}"}, {"mesh.rolling_shop"}]
-        wait_for(lambda: len(read_listeners(mesh.caller)) == len(before[0]) + 1, "the end of the unused listeners")
-        assert_open(*first)
-        assert receive(server.connect(first[0].getpeername()[1])) == describe(b"")
-        for end in first:
-            end.close()
+        assert [read_listeners(pod) for pod in mesh.pods.values()] == before
+        with pytest.raises(ConnectionRefusedError):
+            server.connect(first[0].getpeername()[1])
         wait_for(lambda: count_parts(mesh) == parts, "the end of all replaced parts")
+        assert_open(*first)
         assert_open(*steady)
-        assert_open(*other)
+
+
+def call(connection):
+    connection.request("GET", "/")
+    return connection.getresponse().read().decode()
+
+
+def test_replaced_chains_stay_only_while_connections_use_them(mesh):
+    with run_pods(1) as (pod,):
+        port = mesh.expose("web", "http", eks=pod.port)
+        parts = count_parts(mesh)
+        with closing(HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as connection:
+            connection.connect()
+            for size in (1 << 17, 1 << 18, 1 << 19):
+                mesh.limits = mesh.limits | {"window_bytes": size}
+                mesh.apply()
+            wait_for(lambda: count_parts(mesh)[0] <= parts[0] + 2, "the end of the unused chains")
+            assert call(connection) == pod.name
+        wait_for(lambda: count_parts(mesh) == parts, "the end of all replaced parts")
+
+
+def test_port_changes_from_http_to_tcp_and_back(tmp_path):
+    def set_protocol(protocol):
+        exposure = mesh.exposures["web"]
+        mesh.exposures["web"] = replace(exposure, ports=(replace(exposure.ports[0], protocol=protocol),))
+        mesh.apply()
+        mesh.wait_for_states("web", eks="ready")
+
+    def connect():
+        return stack.enter_context(closing(HTTPConnection("127.0.0.1", port, timeout=WAIT_S)))
+
+    def is_http():
+        """Envoy answers this request itself. The server doesn't know its method."""
+        connection = connect()
+        connection.request("OPTIONS", "*")
+        with connection.getresponse() as response:
+            return {404: True, 501: False}[response.status]
+
+    with Mesh(tmp_path) as mesh, run_pods(1) as (pod,), ExitStack() as stack:
+        port = mesh.expose("web", "http", eks=pod.port)
+        first = connect()
+        assert (call(first), is_http()) == (pod.name, True)
+
+        set_protocol("tcp")
+        assert first.sock.recv(1) == b""
+        second = connect()
+        assert (call(second), is_http()) == (pod.name, False)
+
+        set_protocol("http")
+        assert (call(connect()), is_http()) == (pod.name, True)
+        assert call(second) == pod.name
 
 
 def test_client_of_deleted_http_port_must_reconnect(mesh):

@@ -1,8 +1,9 @@
-"""Test that an agent's memory doesn't grow with the number of lines in Envoy's log."""
+"""Test that an agent's memory doesn't grow with the number of requests and connections that it records."""
 
 import gc
 import json
 import random
+import socket
 import string
 import sys
 import tracemalloc
@@ -12,10 +13,12 @@ import pytest
 
 from meshkit.services.expose.pod import envoy_lines, request_recorder
 from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.relay.relay_contract import Ending
 from meshkit.services.expose.pod.request_recorder import Recorder
 
 KEY = "web.80"
 COMMON = "1700000000.000000 3 10.0.0.1 10.0.0.2:8080 0 100"
+ENDING = Ending(KEY, "serving", "aks", 0, 0.003, 0, "", "10.0.0.2", 1, 100, "", was_open=True, is_ended_by_caller=True)
 CALLS = 2000
 TABLE_SIZE = 20
 MAX_BYTES_PER_CALL = 8
@@ -25,8 +28,8 @@ clear_caches = getattr(sys, "_clear_internal_caches", None) or sys._clear_type_c
 """Python's cache of attribute lookups keeps up to 4,096 temporary names, depending on their addresses."""
 
 
-def create_request(choices, socket):
-    """Return the lines of an HTTP request with a new path, on a new connection."""
+def create_request(choices):
+    """Return the line of an HTTP request with a new path."""
     fields = dict.fromkeys(envoy_lines.HTTP_FIELDS, "") | {
         "key": KEY,
         "id": f"00{choices.randbytes(4).hex()}-0000",
@@ -37,22 +40,23 @@ def create_request(choices, socket):
         "method": "GET",
         "path": "/" + "".join(choices.choices(string.ascii_lowercase, k=12)),
     }
-    return [json.dumps(fields), f'debug [Tags: "ConnectionId":"{socket}"] remote close']
+    return f"{json.dumps(fields)}\n"
 
 
-def create_connection(_, socket):
-    """Return the lines of a TCP connection."""
-    return [
-        f'debug [Tags: "ConnectionId":"{socket}"] remote close',
-        f"ended from.{KEY}.aks {socket} - - 1 {COMMON}",
-    ]
+def add_requests(recorder, choices):
+    Path(envoy_lines.LOG).write_text("".join(create_request(choices) for _ in range(CALLS)))
+    list(envoy_lines.follow(recorder))
+
+
+def add_connections(recorder, choices):
+    for _ in range(CALLS):
+        recorder.add_connection(ENDING._replace(downstream=socket.inet_ntoa(choices.randbytes(4))))
 
 
 @pytest.fixture
 def recorder(monkeypatch, tmp_path):
     """Return the record of a serving proxy, whose tables are so small that a few calls fill them."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(envoy_lines, "MAX_SOCKETS", TABLE_SIZE)
     monkeypatch.setattr(request_recorder, "MAX_ENTRIES", TABLE_SIZE)
     monkeypatch.setattr(request_recorder, "MAX_BASELINES", TABLE_SIZE)
     state = SharedState()
@@ -60,16 +64,12 @@ def recorder(monkeypatch, tmp_path):
     return Recorder(state)
 
 
-@pytest.mark.parametrize("create_lines", [create_request, create_connection])
-def test_memory_stops_growing_once_the_tables_are_full(recorder, create_lines):
+@pytest.mark.parametrize("add_calls", [add_requests, add_connections])
+def test_memory_stops_growing_once_the_tables_are_full(recorder, add_calls):
     choices = random.Random(1)
-    reader = envoy_lines.LogReader(recorder)
 
-    def read_calls(sockets):
-        Path(envoy_lines.LOG).write_text(
-            "".join(f"{line}\n" for each in sockets for line in create_lines(choices, each))
-        )
-        list(reader.follow())
+    def measure_calls():
+        add_calls(recorder, choices)
         assert recorder.take_results()[KEY].total() == CALLS
         gc.collect()
         clear_caches()
@@ -77,8 +77,8 @@ def test_memory_stops_growing_once_the_tables_are_full(recorder, create_lines):
 
     tracemalloc.start()
     try:
-        before = read_calls(range(CALLS))
-        after = read_calls(range(CALLS, 2 * CALLS))
+        before = measure_calls()
+        after = measure_calls()
     finally:
         tracemalloc.stop()
 

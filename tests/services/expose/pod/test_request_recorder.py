@@ -6,8 +6,9 @@ import tracemalloc
 
 import pytest
 
-from meshkit.services.expose.pod import envoy_telemetry
+from meshkit.services.expose.pod import connection_log, envoy_telemetry, request_recorder
 from meshkit.services.expose.pod.record_format import CALM_READINGS, SAMPLED_IDS, Entry, Sampler, Sampling, get_weight
+from meshkit.services.expose.pod.relay.frames import Reason
 from meshkit.services.expose.pod.request_recorder import LEARNING_S, MAX_AGE_S, MAX_ENTRIES, Baselines, Store
 
 ENTRY = Entry("web.80", "calling", at=0, duration_s=0.1, path="/" * 200, reason="x" * 60, trace_id="a" * 32)
@@ -52,6 +53,10 @@ def test_sampling_starts_with_the_busy_port_and_ends_after_the_load():
     assert decisions[0] == ({"busy": (3, 0)}, 0)
     assert decisions[-1].overall == 1
     assert [sampler.decide(1) == Sampling() for _ in range(CALM_READINGS)] == [False, False, True]
+
+
+def test_each_failure_of_the_relay_has_a_stage_and_a_flag():
+    assert request_recorder.RELAY_FAILURES.keys() == connection_log.FLAGS.keys() == set(Reason) - {Reason.RESET}
 
 
 def learn(baselines, path, wait_s, now=0):
