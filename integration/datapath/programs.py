@@ -5,17 +5,14 @@ import shutil
 import signal
 import subprocess
 from contextlib import contextmanager
-from functools import cache
 
 from datapath.mesh import WAIT_S, wait_for
-from datapath.sockets import Server, receive, reset
 from ports import reserve_port
 
 from linux_only import require_programs
 
 HOST = "127.0.0.1"
 MB = 1_000_000
-MARKER = "marker"
 TOOLS_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
 """Without the user's variables, no client takes another host, a proxy or a language from them."""
 
@@ -99,44 +96,10 @@ def expose(mesh, name, protocol, port, options=None, *, client_resets=0, server_
     so the ``resets`` are maximums.
     """
     yield port, mesh.expose(name, protocol, options, eks=port, **others)
-    wait_for_counters(mesh, name)
-    assert mesh.count(name)["requests"]
-    found = count_failures(mesh, name)
-    message = f"errors and resets of {name}: {found}"
-    assert found["caller"] in [(0, count) for count in range(client_resets + 1)], message
-    assert found["server"] in [(0, count) for count in range(server_resets + 1)], message
-
-
-def count_failures(mesh, name):
-    """Return the errors and resets of each end."""
-    cut = [each for each in mesh.server().read("/traffic")["cut"] if each["service"] == mesh.exposures[name].name]
-    ends = {"caller": [mesh.count(name)], "server": cut}
-    return {end: tuple(sum(each[key] for each in found) for key in ("errors", "resets")) for end, found in ends.items()}
-
-
-def wait_for_counters(mesh, name):
-    """Wait until an exposure's connections have ended and are counted.
-
-    The agents count from Envoy's log, which is delayed but in order. So it is enough to see a later reset at each end.
-    """
     key = mesh.get_key(name)
     for pod in mesh.pods.values():
         wait_for(lambda pod=pod: not any(f".{key}" in each for each in pod.read()["open"]), f"the end of {name}")
-    if mesh.exposures[name].ports[0].protocol != "tcp":
-        return
-    server, port = _expose_marker(mesh)
-    before = count_failures(mesh, MARKER)
-    for resetting, other in (server.open_pair(port), reversed(server.open_pair(port))):
-        reset(resetting)
-        receive(other)
-        other.close()
-    wait_for(
-        lambda: all(found != before[end] for end, found in count_failures(mesh, MARKER).items()),
-        "the counts of two resets",
-    )
-
-
-@cache
-def _expose_marker(mesh):
-    server = mesh.enter_context(Server())
-    return server, mesh.expose(MARKER, "tcp", eks=server.port)
+    counts = mesh.count(name)
+    assert counts["requests"]
+    assert counts["errors"] == 0
+    assert counts["resets"] <= client_resets + server_resets

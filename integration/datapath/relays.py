@@ -43,6 +43,7 @@ def restart_relay(pod):
 @contextmanager
 def pause_relay(pod):
     """Stop a relay until the context exits. It then handles all events in one turn, in the order of their arrival."""
+    pod.read()  # epoll keeps the place of a handled socket until the next turn, which this request causes
     pod.relay.send_signal(signal.SIGSTOP)
     try:
         yield

@@ -22,6 +22,7 @@ from datapath.programs import (
     start,
     start_client,
 )
+from datapath.relays import restart_gateways
 from ports import reserve_port
 from protocols.servers import UNPRIVILEGED, USER, create_folder, find_postgres_program
 
@@ -194,3 +195,16 @@ def test_query_survives_link_outage_with_two_serving_datacenters(mesh, postgres)
             time.sleep(max(0, end - time.monotonic()))  # the outage under test
             assert clients[1].poll() is None
         assert [(each.stdout.read(), each.wait()) for each in clients] == [(b"survived\n", 0)] * 2
+
+
+def test_copy_survives_killed_gateways(mesh, postgres, rows):
+    with (
+        expose(mesh, "gateways", "tcp", postgres) as (_, port),
+        start_client(*get_psql(port, COPY_OUT)) as reader,
+    ):
+        digest = hashlib.sha256()
+        for _ in range(3):
+            digest.update(reader.stdout.read(len(rows) // 4))
+            restart_gateways(mesh)
+        digest.update(reader.stdout.read())
+        assert (digest.hexdigest(), reader.wait()) == (get_digest(rows), 0)

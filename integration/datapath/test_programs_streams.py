@@ -66,6 +66,19 @@ def test_redis_replica_gets_snapshot_and_later_writes(redis, tmp_path):
             call_redis(replica, "replicaof", "no", "one")
 
 
+def test_redis_subscriber_gets_messages_that_are_published_while_gateways_are_away(mesh, redis):
+    direct, exposed = redis
+    with start_client("redis-cli", "-h", HOST, "-p", exposed, "--csv", "subscribe", "outage") as subscriber:
+        while (line := subscriber.stdout.readline()) != b'"subscribe","outage",1\n':
+            assert line.startswith(b"Reading messages")
+        mesh.links["eks"].kill()
+        call_redis(direct, "--pipe", data=b"".join(b"PUBLISH outage %d\r\n" % each for each in range(5000)))
+        mesh.links["eks"].start()
+        for each in range(5000):
+            assert subscriber.stdout.readline() == b'"message","outage","%d"\n' % each
+    mesh.wait_for_states("redis", eks="ready")
+
+
 SOCAT = {
     "download": ("-U {listen} OPEN:data", "-u {connect} CREATE:at-client"),
     "upload": ("-u {listen} CREATE:at-server", "-U {connect} OPEN:data"),
