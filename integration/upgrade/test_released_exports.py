@@ -11,6 +11,7 @@ from bench.stateful_sets import create_members
 from exports import teams
 from exports.teams import BANK, HTTP, SHOP, create_export, create_service, get_host
 from expose import apps
+from expose.mesh_pods import find_relay_bugs
 from federation.mesh import wait_for, writes
 
 from meshkit.lab import toolchain
@@ -20,9 +21,10 @@ from released import NEWEST, extract
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 TCP = {"name": "raw", "port": 81, "targetPort": 8080}
-TRAFFIC = """(until [ -e /tmp/stop ]; do curl -sS -m 30 --rate 5/s '{address}/[1-5]'; done; touch /tmp/{address}.end) \
-> /tmp/{address} 2>&1 &"""
-"""Each connection carries five requests, so both new and open connections meet the update."""
+TRAFFIC = """(until [ -e /tmp/stop ]; do
+curl -sS -m 30 --rate 5/s '{address}/[1-5]' --next -sS -m 30 -H 'Connection: close' '{address}/[1-5]'
+done; touch /tmp/{address}.end) > /tmp/{address} 2>&1 &"""
+"""Requests on one connection alternate with requests on their own, so both open and new connections meet the update."""
 
 
 @pytest.fixture
@@ -77,4 +79,5 @@ def test_federate_replaces_all_proxies_without_failed_request(team, unfederated)
         wait_for(lambda: old.isdisjoint(list_proxies(team.lab)), "the end of the released proxies")
 
     assert all(answers[address].keys() == {text} for address, text in expected.items()), json.dumps(answers, indent=1)
+    assert find_relay_bugs(team.lab) == []
     assert writes(unfederated.federate("--dry-run")) == []
