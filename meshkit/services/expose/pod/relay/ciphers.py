@@ -14,6 +14,9 @@ from meshkit.services.expose.pod.relay.byte_queues import ByteQueue
 from meshkit.services.expose.pod.relay.frames import ALPN, ProtocolError
 
 RECORD_BYTES = 16 << 10
+MAX_RECORD_BYTES = RECORD_BYTES + 261
+"""The size of a record's content, and its size on the wire (RFC 8446, section 5.2)."""
+
 SLICE_BYTES = 2 * RECORD_BYTES
 """OpenSSL's buffers never shrink, so the relay fills them with only this much at a time."""
 
@@ -62,10 +65,12 @@ class Tls(Cipher):
         incoming = self._incoming
         for start in range(0, len(data), SLICE_BYTES):
             incoming.write(data[start : start + SLICE_BYTES])
+            # Trying to read an incomplete record costs an exception, so do that only at the end.
+            unread = MAX_RECORD_BYTES if start + SLICE_BYTES < len(data) else 0
             try:
                 if not self.peer:
                     self._shake_hands()
-                while incoming.pending and not self.has_ended:
+                while incoming.pending > unread and not self.has_ended:
                     parts.append(self._tls.read(RECORD_BYTES))
                     self.has_ended = not parts[-1]
             except ssl.SSLWantReadError:

@@ -29,6 +29,9 @@ POD_ALPN = "mk-pod/"
 ANSWER_S = 1.0
 """The time that a lane has for an answer that is due, in addition to the time of its handshake."""
 
+MAX_PATIENCE_S = 8.0
+"""After an answer was late, a pool's lanes get that much more time. Needless handshakes would sustain an overload."""
+
 QUIET_S = 4.0
 """The silence after a stream's frames that causes a ping. So a download notices a dead lane too."""
 
@@ -83,6 +86,8 @@ class CallingLane(Lane):
         self.hello: Hello | None = None
         self.user: Waiter | None = None
         self.retired_at = 0.0
+        self.is_on_trial = False
+        """Whether the lane is free, but must answer a ping before it gets a stream."""
         self._handshake_s = 0.0
         self._answer_due = 0.0
         self._ping_due = 0.0
@@ -121,7 +126,7 @@ class CallingLane(Lane):
             self.pool.replace(self)
 
     def _expect_answer(self, delay_s: float) -> None:
-        due = self._loop.now + delay_s + self._handshake_s
+        due = self._loop.now + delay_s + self._handshake_s + self.pool.patience_s
         self._answer_due = min(self._answer_due or due, due)
         self._timer.start(self._answer_due - self._loop.now)
 
@@ -143,14 +148,19 @@ class CallingLane(Lane):
             self.close()
         elif self.hello:
             self._hear()
+        if plain and self.is_on_trial and not self.is_closed:
+            self.is_on_trial = False
+            self.pool.add(self)
 
     def _hear(self) -> None:
         quiet_s = PING_S if self._has_pinged or not self.stream else QUIET_S
         self._has_pinged = False
+        late_s = self._loop.now - self._answer_due
         self._answer_due = 0.0
         self._ping_due = self._loop.now + quiet_s
         self._timer.start(quiet_s)
         if self._is_suspect and self.user:
+            self.pool.add_patience(late_s)
             self.user.trust_lane()
         self._is_suspect = False
 
@@ -191,6 +201,7 @@ class Pool:
         self.peer = peer
         self.failures = 0
         """The rounds of failed dials since the last success."""
+        self.patience_s = 0.0
         self.lanes: set[CallingLane] = set()
         self._serve = serve
         self._pod = pod
@@ -219,14 +230,19 @@ class Pool:
             yield from list(pool.lanes)
 
     def update(self, peer: PeerSettings) -> None:
-        """Apply new settings. After a loss, replace the lanes that may lead to the lost node, and test the others."""
+        """Apply new settings. After a loss, test all lanes, because any may lead to the lost node."""
         before = self.peer
         self.peer = peer
-        if peer["renewals"] != before["renewals"] or peer["addresses"] != before["addresses"]:
+        has_detour = peer["addresses"] != before["addresses"] or peer["timeout_s"] < before["timeout_s"]
+        if has_detour:
+            self.patience_s = 0.0
             self._dials_due = 0.0
             self._spares_due = 0.0
-            for lane in list(self.lanes):
-                self._renew(lane)
+            for lane in list(self._dialing):
+                self._discard(lane)
+        if has_detour or peer["renewals"] != before["renewals"]:
+            for lane in self.lanes - self._dialing:
+                self._test(lane)
         for pool in self._pod_pools.values():
             pool.update(peer)
         self._fill()
@@ -242,6 +258,7 @@ class Pool:
             if self.state.loop.now - lane.born_at > MAX_AGE_S:
                 lane.retire()
         self._fewest_idle = len(self._idle)
+        self.patience_s /= 2
         self._pod_pools = {pod: pool for pod, pool in self._pod_pools.items() if not pool.is_empty}
 
     @property
@@ -319,6 +336,10 @@ class Pool:
             self._spares_due = now + OVERLAP_S
         self._timer.start(0)
 
+    def add_patience(self, late_s: float) -> None:
+        """Note that an answer has arrived this long after it was due."""
+        self.patience_s = max(self.patience_s, min(ANSWER_S + late_s, MAX_PATIENCE_S))
+
     def count_success(self) -> None:
         """Note that a serving relay has accepted a lane."""
         self.failures = 0
@@ -340,12 +361,13 @@ class Pool:
     def _list_waiting(self) -> list[Waiter]:
         return [stream for streams in self._waiting.values() for stream in streams]
 
-    def _renew(self, lane: CallingLane) -> None:
-        if lane.user:
-            lane.retire()
-            lane.ping()
-        else:
+    def _test(self, lane: CallingLane) -> None:
+        if lane in self._retired:
             self._discard(lane)
+            return
+        lane.is_on_trial = not lane.user
+        self._idle.pop(lane, None)
+        lane.ping()
 
     def _discard(self, lane: CallingLane) -> None:
         self._forget(lane)

@@ -49,6 +49,9 @@ HUNG_S = 2 * SWEEP_S
 STOP_S = 1.0
 """The time for the last resets to reach the other relays."""
 
+KEPT_HEAP_BYTES = 32 << 20
+"""glibc keeps twice the largest block that was ever freed. Otherwise, page faults take a third of a download's time."""
+
 REPORT_S = 0.2
 MAX_REQUEST_BYTES = 64
 END_OF_CERTIFICATE = "-----END CERTIFICATE-----"
@@ -62,6 +65,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     relay = Relay(int(os.environ.get(MEMORY_VARIABLE, DEFAULT_LIMITS["memory_bytes"])))
     gc.freeze()
+    bytes(KEPT_HEAP_BYTES // 2)
     relay.run()
 
 

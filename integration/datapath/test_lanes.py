@@ -1,0 +1,65 @@
+"""Test that connections reuse lanes, and that lanes follow the roots and hold many streams."""
+
+import socket
+
+import pytest
+from datapath.mesh import Authority, Mesh
+from datapath.sockets import Balancer, Server, assert_open, describe, receive
+from datapath.web_pods import get, run_pods
+
+from meshkit.services.expose.pod.relay.frames import ALPN
+from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES
+
+
+class CountingBalancer(Balancer):
+    """Counts the connections that begin with a lane's handshake."""
+
+    lanes = 0
+
+    def accept(self):
+        connection = super().accept()
+        self.lanes += ALPN.encode() in connection.recv(4096, socket.MSG_PEEK)
+        return connection
+
+
+@pytest.mark.parametrize("protocol", ["tcp", "http"])
+def test_new_connections_need_no_handshake(tmp_path, protocol):
+    with Mesh(tmp_path) as mesh, CountingBalancer(mesh.links["eks"].port) as balancer, run_pods(1) as (pod,):
+        mesh.links["eks"].port = balancer.port
+        port = mesh.expose("web", protocol, eks=pod.port)
+        assert [get(port) for _ in range(200)] == [(200, pod.name)] * 200
+        assert 0 < balancer.lanes <= 2 * MAX_SPARES
+
+
+def test_stream_survives_new_roots_and_ends_with_its_certificate(tmp_path):
+    with Mesh(tmp_path) as mesh, Server() as server:
+        client, serving = server.open_pair(mesh.expose("db", "tcp", eks=server.port))
+        new = Authority()
+        for roots, issuer in ((mesh.authority.pem + new.pem, mesh.authority), (mesh.authority.pem + new.pem, new)):
+            for place, pod in mesh.pods.items():
+                pod.tell(roots=roots, leaf=issuer.issue(place))
+            mesh.apply()
+        for pod in mesh.pods.values():
+            pod.tell(roots=new.pem)
+        mesh.apply()
+        assert_open(client, serving)
+
+        mesh.server().tell(roots=Authority().pem)
+        mesh.apply()
+        client.sendall(b"untrusted")
+        mesh.server().relay.terminate()
+        assert receive(serving) == describe(b"", "ConnectionResetError")
+
+
+@pytest.mark.long
+def test_limit_of_3000_connections_holds_across_a_lost_gateway(tmp_path):
+    with Mesh(tmp_path) as mesh, Server() as server:
+        port = mesh.expose("db", "tcp", eks=server.port)
+        pairs = [server.open_pair(port) for _ in range(3000)]
+        with pytest.raises(ConnectionResetError):
+            server.connect(port).recv(1)
+        mesh.links["eks"].kill()
+        mesh.links["eks"].start()
+        for pair in pairs:
+            assert_open(*pair)
+        assert mesh.count("db")["errors"] == 1
