@@ -25,6 +25,8 @@ PEER = {
 
 
 class Stream:
+    """A stream that only takes a lane."""
+
     def __init__(self, key="web", started=None):
         self.key = key
         self.lane = None
@@ -38,6 +40,8 @@ class Stream:
 
 
 class Relay:
+    """A pool, and the mesh port that serves its lanes."""
+
     def __init__(self):
         self.state = RelayState(1 << 30)
         self.port = MeshPort(Server(self.state))
