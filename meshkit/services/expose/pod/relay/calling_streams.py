@@ -18,8 +18,10 @@ import random
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
+from meshkit.services.expose.pod import envoy_cancellations
 from meshkit.services.expose.pod.relay import event_loop, frames, pipes, released_proxies
 from meshkit.services.expose.pod.relay.event_loop import Watch
 from meshkit.services.expose.pod.relay.flows import CallingFlow
@@ -177,6 +179,8 @@ class CallingStream(Stream[CallingFlow]):
     def use_lane(self, lane: CallingLane) -> bool:
         """Start or resume on a lane. Return False if the stream no longer needs one."""
         self._awaited = None
+        if self._refuse_canceled_requests():
+            return False
         if self._is_unwanted():
             self._fail()
             return False
@@ -316,7 +320,22 @@ class CallingStream(Stream[CallingFlow]):
 
     def _is_unwanted(self) -> bool:
         """Return whether Envoy has given up on a request that may not have arrived yet."""
-        return self.flow.request.is_http and not self.flow.is_sending and not self.flow.is_known
+        has_left = self._has_hung_up or not self.flow.is_sending
+        return self.flow.request.is_http and has_left and not self.flow.is_known
+
+    def _refuse_canceled_requests(self) -> bool:
+        """End a stream that has long waited for its first lane, if it has a canceled request. Return whether it has."""
+        flow = self.flow
+        is_stale = not flow.turns and self._loop.now - self._began_at > envoy_cancellations.STALE_S
+        if not (is_stale and flow.request.is_http and self._watch):
+            return False
+        if not envoy_cancellations.has_canceled_request(b"".join(flow.kept.parts)):
+            return False
+        with suppress(OSError):
+            self._watch.socket.send(envoy_cancellations.REFUSAL)
+        self._close_socket()
+        self.give_up(Reason.UNREACHABLE)
+        return True
 
     def _handle_refusal(self) -> None:
         """Try another lane, or else tell the client. The application has got nothing."""
