@@ -110,10 +110,10 @@ def predict(own, other):
 def play(script, client, server):
     """Return what the client and the server have received."""
     with ThreadPoolExecutor(2) as pool:
-        return tuple(pool.map(play_side, (client, server), script, reversed(script)))
+        return tuple(pool.map(play_side, (client, server), script))
 
 
-def play_side(connection, own, _other=None):
+def play_side(connection, own):
     """Play one end's script, and return what that end has received."""
     with connection, ThreadPoolExecutor(1) as pool:
         reading = pool.submit(receive, connection, own.read_limit, own.read_pauses)
