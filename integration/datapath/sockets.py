@@ -61,6 +61,7 @@ class Balancer(Server):
         self._keeps_every = 1
         self._closes = False
         self.accepted = 0
+        self.dropped_bytes = 0
         self.largest_read = 1 << 16
         """The balancer closes a connection on which more bytes arrive at once."""
         threading.Thread(target=self._serve, daemon=True).start()
@@ -89,8 +90,11 @@ class Balancer(Server):
 
     def _copy(self, source, target, losses):
         with suppress(OSError):
-            while (data := source.recv(1 << 16)) and losses == self._losses and len(data) <= self.largest_read:
-                target.sendall(data)
+            while 0 < len(data := source.recv(1 << 16)) <= self.largest_read:
+                if losses == self._losses:
+                    target.sendall(data)
+                else:
+                    self.dropped_bytes += len(data)
         if losses == self._losses:
             with suppress(OSError):
                 target.shutdown(socket.SHUT_RDWR)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from datapath.mesh import TRUST_DOMAIN, Link, Mesh, Pod, wait_for
-from datapath.relays import create_impatient_mesh, list_sockets, restart_relay, wait_for_failures
+from datapath.relays import create_impatient_mesh, list_sockets, pause_relay, restart_relay, wait_for_failures
 from datapath.sockets import RESET, WAIT_S, Balancer, Server, assert_open, describe, receive
 from datapath.tcp_scripts import NOISE
 
@@ -175,17 +175,21 @@ def test_streams_of_lost_cluster_are_reset_if_another_is_ready(tmp_path, server)
         wait_for_failures(mesh, "db", errors=1, resets=1)
 
 
-def test_caller_closes_spare_lanes_when_agent_sees_lost_gateway(mesh, server):
-    link = mesh.links["eks"]
-    mesh.expose("db", "tcp", eks=server.port)
-    wait_for(lambda: list_sockets(mesh.caller, f"dport = :{link.port}"), "a spare lane")
-    spares = list_sockets(mesh.caller, f"dport = :{link.port}").keys()
+def test_new_stream_avoids_dead_spare_lanes_after_agent_sees_lost_gateway(mesh, server):
+    balancer = add_balancer(mesh)
+    port = mesh.expose("db", "tcp", eks=server.port)
+    wait_for(lambda: list_sockets(mesh.caller, f"dport = :{balancer.port}"), "a spare lane")
+    mesh.apply()
     with Server(backlog=0) as silent:
         silent.connect(silent.port)  # fills the queue, so that the address drops each SYN
-        mesh.caller.tell(gateway_pods=[("127.0.0.1", silent.port), ("127.0.0.1", link.port)])
+        balancer.lose_node(keeps_every=1)
+        mesh.caller.tell(gateway_pods=[("127.0.0.1", silent.port), ("127.0.0.1", balancer.port)])
         wait_for(lambda: mesh.caller.read()["detours"], "the detour")
         mesh.apply()
-        assert spares.isdisjoint(list_sockets(mesh.caller, f"dport = :{link.port}"))
+        with pause_relay(mesh.caller):  # so that these bytes travel with OPEN
+            server.connect(port).sendall(DATA[:50_000])
+        assert receive(server.accept(), 50_000) == describe(DATA[:50_000], "open")
+    assert balancer.dropped_bytes < 50_000
 
 
 def test_streams_resume_at_their_pod_through_its_sibling(tmp_path, server):
