@@ -29,6 +29,7 @@ READ_RESULTS = {
     "diagnosis/trace/exposed/pod/request_program.py": "it reads all results, and the first exception ends the program",
     "probes/pod/agent_daemon.py": "it reads all results, and the first exception fails the page",
     "services/expose/pod/direct_tests.py": "it reads all results, and the first exception fails the page",
+    "services/expose/pod/relay/application_targets.py": "the next connection to the host reads the future",
     "diagnosis/trace/plain/pod/trace_program.py": "it reads all futures, and the first exception ends the program",
 }
 """The files that may create futures without ``threads.Pool``."""

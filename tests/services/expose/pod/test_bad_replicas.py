@@ -1,5 +1,7 @@
 """Test when a proxy withdraws, and when it counts a peer's handshakes as unreliable."""
 
+from contextlib import suppress
+
 import pytest
 
 from meshkit.base.pod.log import RequestError
@@ -51,12 +53,17 @@ def test_proxy_with_a_faulty_relay_withdraws_and_returns(monkeypatch, is_silent)
     monkeypatch.setattr(withdrawal, "_read_siblings", lambda _: [sibling])
     withdrawer = withdrawal.Withdrawer(state)
 
-    for _ in range(withdrawal.ROUNDS):
+    def run_tasks():
+        with suppress(RequestError):
+            withdrawal.check_relay(state)
         withdrawer()
+
+    for _ in range(withdrawal.ROUNDS):
+        run_tasks()
     assert state.get().withdrawn.startswith("the relay ")
 
-    withdrawer()
-    withdrawer()
+    run_tasks()
+    run_tasks()
     assert (state.get().withdrawn, requests[-3:]) == ("", [SERVE, RETIRE, SERVE])
 
 

@@ -289,7 +289,7 @@ def _detect_rejected(evidence: ExposedEvidence) -> Problems:
 
 
 @STATE.add(
-    "proxies_relay_silent",
+    status_page.RELAY_SILENT,
     "the relay doesn't respond in a proxy of an exposure, or doesn't apply its settings",
     symptom="the connections that reach this pod hang or fail; the pod becomes unready, and a hanging relay restarts",
     evidence="the proxy's agent gets no response from the relay within 3 s, or an old version, in two readings",
