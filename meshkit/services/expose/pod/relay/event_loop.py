@@ -1,7 +1,7 @@
 """Wait for sockets and timers in one thread, and create the relay's sockets.
 
 asyncio's transports hide the difference between an end and a reset, and cost several times the CPU time per message.
-Events can be stale, so handlers trust only the results of their calls. A bug in a handler closes only that handler.
+A bug in a handler closes only that handler.
 """
 
 from __future__ import annotations
@@ -53,6 +53,8 @@ class Loop:
         self.now = time.monotonic()
         self.poller = select.epoll()
         self.handlers: dict[int, Handler] = {}
+        self.left: set[int] = set()
+        """The descriptors that handlers have given up in this turn. A new socket must not get their events."""
         self.timers: list[list[Any]] = []
         """A heap of lists with the due time, a number, and the timer or None."""
         self.numbers = itertools.count()
@@ -62,8 +64,10 @@ class Loop:
         timers = self.timers
         found = self.poller.poll(max(timers[0][0] - time.monotonic(), 0) if timers else -1)
         self.now = time.monotonic()
+        self.left.clear()
         for descriptor, events in found:
-            if handler := self.handlers.get(descriptor):
+            if descriptor not in self.left:
+                handler = self.handlers[descriptor]
                 try:
                     handler.on_events(events)
                 except Exception as error:  # noqa: BLE001 - one connection must not end all others
@@ -137,13 +141,17 @@ class Watch:
     def release(self) -> socket.socket:
         """Return the socket for another handler."""
         self.wait_for(None)
-        del self._loop.handlers[self._descriptor]
+        self._leave()
         return self.socket
 
     def close(self) -> None:
         """Close the socket."""
-        del self._loop.handlers[self._descriptor]
+        self._leave()
         self.socket.close()
+
+    def _leave(self) -> None:
+        del self._loop.handlers[self._descriptor]
+        self._loop.left.add(self._descriptor)
 
 
 MAX_PARTS = 64

@@ -25,7 +25,7 @@ from meshkit.services.expose.pod.relay.relay_contract import (
     get_permit,
 )
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, RelayState
-from meshkit.services.expose.pod.relay.streams import RESUME_S, Stream, poll
+from meshkit.services.expose.pod.relay.streams import RESUME_S, Stream
 
 INSTANCE_BYTES = 8
 LOOKUP_POLL_S = 0.005
@@ -132,12 +132,12 @@ class ServingStream(Stream[ServingFlow]):
 
     def on_events(self, events: int) -> None:
         """Finish connecting, or else read from the application."""
-        if not (self._targets and self._watch):
-            super().on_events(events)
-        elif poll(self._watch.socket):
+        if self._targets and self._watch:
             # After a reset, a second call of connect would discard the bytes that the application has sent.
             self._finish_attempt(self._targets, self._watch.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
             self.advance()
+        else:
+            super().on_events(events)
 
     def advance(self) -> None:
         """Continue the stream. Once its flow is finished, no caller can resume it."""

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import select
 import socket
 import sys
 import termios
@@ -49,13 +48,6 @@ POLL_S = 0.002
 """How long a reset waits for an application that takes no more bytes, and the first pause between two looks."""
 
 FlowKind = TypeVar("FlowKind", bound=Flow)
-
-
-def poll(connection: socket.socket) -> int:
-    """Return a socket's current events. The loop's may belong to a closed socket that had the same descriptor."""
-    poller = select.poll()
-    poller.register(connection, READABLE | WRITABLE)
-    return sum(events for _, events in poller.poll(0))
 
 
 class Stream(ABC, Generic[FlowKind]):
@@ -102,8 +94,6 @@ class Stream(ABC, Generic[FlowKind]):
 
     def on_events(self, events: int) -> None:
         """Read from the application, and continue."""
-        if events & (FAILED | HUNG_UP) and self._watch:
-            events = poll(self._watch.socket)
         if events & FAILED:
             self._read_rest(0)
         elif events & (READABLE | HUNG_UP):
