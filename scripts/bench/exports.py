@@ -26,10 +26,11 @@ from meshkit.services.expose.pod.proxy_names import SELECTOR
 
 NAMES = ("exports-a", "exports-b", "exports-c")
 NAMESPACE = "bench-exports"
-PROGRAMS = {
-    "controller": (f"{COMPONENT}={CONTROLLER}", "python3"),
-    "agent": (SELECTOR, "python3"),
-    "envoy": (SELECTOR, "envoy"),
+CONTAINERS = {
+    "controller": (f"{COMPONENT}={CONTROLLER}", ""),
+    "agent": (SELECTOR, "control"),
+    "relay": (SELECTOR, "relay"),
+    "envoy": (SELECTOR, "proxy"),
 }
 WAIT = """\
 import concurrent.futures, sys, time, urllib.request
@@ -156,8 +157,8 @@ def _is_healthy() -> bool:
 def _measure_idle(clusters: Sequence[Kube], seconds: float) -> Figures:
     """Return the most memory and CPU time that one process of each program takes."""
     processes = {
-        name: [pid for kube in clusters for pid in pod_processes.find(kube, SHARED_NAMESPACE, selector, program)]
-        for name, (selector, program) in PROGRAMS.items()
+        name: [pid for kube in clusters for pid in pod_processes.find_container(kube, SHARED_NAMESPACE, *place)]
+        for name, place in CONTAINERS.items()
     }
     before = {pid: cpu_s(pid) for listed in processes.values() for pid in listed}
     time.sleep(seconds)

@@ -29,12 +29,18 @@ def find(kube: Kube, namespace: str, selector: str, program: str = "") -> list[i
     return found
 
 
-def find_in_pods(pods: Iterable[Manifest], program: str) -> list[int]:
+def find_container(kube: Kube, namespace: str, selector: str, container: str) -> list[int]:
+    """Return the IDs of the processes in one container of some pods."""
+    return find_in_pods(kube.list("Pod", namespace, selector=selector), "", container)
+
+
+def find_in_pods(pods: Iterable[Manifest], program: str, container: str = "") -> list[int]:
     """Return the IDs of a program's processes in these pods."""
     containers = [
         status.get("containerID", "").rpartition("/")[2]
         for pod in pods
         for status in get_value(pod, "status.containerStatuses") or ()
+        if container in ("", status["name"])
     ]
     return [pid for pid, groups in _list_processes(program) if any(each and each in groups for each in containers)]
 

@@ -23,7 +23,7 @@ ROUNDS = ("without", "with", "with", "without")
 REPETITIONS = 4
 
 Processes = Mapping[str, Sequence[int]]
-"""The IDs of the proxies' processes, by program."""
+"""The IDs of the proxies' processes, by container."""
 
 
 def compare(bench: Bench) -> Figures:
@@ -31,8 +31,8 @@ def compare(bench: Bench) -> Figures:
     with bench.connect() as (_, context):
         kubes = [context.kube[dc.name] for dc in (bench.here, bench.there)]
         processes = {
-            program: [pid for kube in kubes for pid in pod_processes.find(kube, NAMESPACE, SELECTOR, program)]
-            for program in ("envoy", "python3")
+            name: [pid for kube in kubes for pid in pod_processes.find_container(kube, NAMESPACE, SELECTOR, name)]
+            for name in ("proxy", "relay", "control")
         }
     rounds: dict[str, list[Figures]] = {"without": [], "with": []}
     order = ROUNDS * (1 if bench.quick else REPETITIONS)
@@ -77,7 +77,7 @@ def _switch(bench: Bench, *, is_on: bool) -> None:
 
 
 def _measure(bench: Bench, path: str, processes: Processes) -> Figures:
-    """Return the rate of good answers, the CPU times, and the memory of the largest Envoy plus the largest agent."""
+    """Return the rate of good answers, the CPU times, and the sum of each container's largest memory."""
     before = {program: _read_cpu_s(pids) for program, pids in processes.items()}
     busy_before_s = _read_busy_s()
     load = bench.route.saturate(path, CONNECTIONS, bench.there.name, 1 if bench.quick else LOAD_S)
@@ -86,8 +86,9 @@ def _measure(bench: Bench, path: str, processes: Processes) -> Figures:
     return {
         "requests_per_s": round(load["requests_per_s"]),
         "failed": sum(load["errors"].values()),
-        "envoy_s": used["envoy"],
-        "agent_s": used["python3"],
+        "envoy_s": used["proxy"],
+        "relay_s": used["relay"],
+        "agent_s": used["control"],
         "cpu_percent": round(100 * sum(used.values()) / (_read_busy_s() - busy_before_s), 1),
         "memory_mb": round(memory / 1e6, 1),
     }
