@@ -146,9 +146,9 @@ def _replace_pods(calling: Kube, serving: Kube, sizes: Sizes) -> Figures:
     say(f"replacing {count} pods")
     exports.export(serving, HEADLESS, protocol="tcp", clusterIP="None", selector={"app": HEADLESS})
     processes = {
-        f"{side} {program}": pod_processes.find(kube, SHARED_NAMESPACE, *exports.PROGRAMS[program])
+        f"{side} {program}": pod_processes.find_container(kube, SHARED_NAMESPACE, *exports.CONTAINERS[program])
         for side, kube in (("calling", calling), ("serving", serving))
-        for program in ("envoy", "agent")
+        for program in ("envoy", "relay", "agent")
     }
 
     def read_memory_mb() -> dict[int, float]:
