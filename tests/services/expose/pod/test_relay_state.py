@@ -108,3 +108,12 @@ def test_counts_of_removed_ports_and_peers_are_dropped():
     ledger.keep({CALLED})
 
     assert (list(ledger.read([])), list(ledger.events)) == ([CALLED], kept)
+
+
+def test_transfers_of_an_owner_divide_its_windows():
+    memory = Memory(16_000)
+    memory.add_transfers("many", 10)
+    memory.add_transfers("one", 1)
+    assert [memory.get_window(owner) for owner in ("many", "one", "idle")] == [100, 1000, 1000]
+    memory.add_transfers("many", -8)
+    assert memory.get_window("many") == 500

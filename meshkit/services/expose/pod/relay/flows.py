@@ -101,13 +101,13 @@ class Flow:
         self._output = None
         self._finish()
 
-    def mark_delivered(self, count: int) -> None:
+    def mark_delivered(self, count: int, max_window: int = MAX_WINDOW) -> None:
         """Drop bytes that the application has taken, and give new credit if that is due."""
         self.unread.drop(count)
         step = self.received - self.unread.size - self._credited
         if step >= min(self._window // 4, MAX_STEP):
             change = step if self.unread.size < self._window // 8 else -step // 2
-            self._window = max(FIRST_WINDOW, min(MAX_WINDOW, self._window + change))
+            self._window = max(FIRST_WINDOW, min(MAX_WINDOW, max_window, self._window + change))
             self._credited += step
             self.confirm()
 

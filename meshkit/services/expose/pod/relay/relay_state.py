@@ -22,6 +22,9 @@ FULL_SHARE = 0.6
 EXHAUSTED_SHARE = 0.8
 """Above this share, the relay accepts no connection at all. Python and the allocator need the rest."""
 
+WINDOWS_SHARE = 1 / 16
+"""The share of the limit that an owner's transfers divide among their windows. Any of them may pause at any time."""
+
 FULL_FILES_SHARE = 0.9
 EXHAUSTED_FILES_SHARE = 0.98
 """The same for the limit on open files."""
@@ -37,6 +40,7 @@ class Memory:
         self._most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self.used_bytes = 0
         self._owned: dict[str, int] = {}
+        self._transfers = Counter[str]()
         self._busy_bytes = BUSY_SHARE * self.limit_bytes
 
     @property
@@ -59,6 +63,15 @@ class Memory:
         self.used_bytes += size
         if total := self._owned.pop(owner, 0) + size:
             self._owned[owner] = total
+
+    def add_transfers(self, owner: str, count: int) -> None:
+        """Count streams that have begun to receive much, or have stopped if the count is negative."""
+        if total := self._transfers.pop(owner, 0) + count:
+            self._transfers[owner] = total
+
+    def get_window(self, owner: str) -> int:
+        """Return the most credit that one of an owner's streams should give."""
+        return int(WINDOWS_SHARE * self.limit_bytes) // max(self._transfers[owner], 1)
 
     def is_tight(self, owner: str) -> bool:
         """Return whether an owner gets no new streams, and its open ones must hold as little as possible."""

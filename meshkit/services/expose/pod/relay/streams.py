@@ -37,6 +37,9 @@ TIGHT_BYTES = FIRST_WINDOW // 4
 BLOCKED_BYTES = 2 * RECEIVE_BYTES
 """The kernel's memory for a socket that the relay doesn't read, or whose application doesn't."""
 
+TRANSFER_BYTES = 16 << 10
+"""A stream counts as a transfer while this much arrives at once, or while its application pauses."""
+
 CHECK_S = 1.0
 """The time within which a relay confirms each frame, and notices a stream's deadlines."""
 
@@ -73,6 +76,8 @@ class Stream(ABC, Generic[FlowKind]):
         self._undelivered = (0, 0.0)
         """The bytes that a reset waits for, and the time at which their number last changed."""
         self._cost = 0
+        self._transfer_at = 0.0
+        """The last time at which the stream has counted as a transfer, or 0 if it no longer does."""
         self._timer = Timer(state.loop, self._check)
 
     @property
@@ -193,12 +198,17 @@ class Stream(ABC, Generic[FlowKind]):
 
     def _deliver(self) -> None:
         assert self._watch  # noqa: S101 - for mypy
+        memory = self._state.memory
+        if self.flow.unread.size >= TRANSFER_BYTES:
+            memory.add_transfers(self._owner, not self._transfer_at)
+            self._transfer_at = self._loop.now
+            self._timer.start(CHECK_S)
         try:
             count = event_loop.send(self._watch.socket, self.flow.unread)
         except OSError as error:
             self._read_rest(error.errno or errno.ECONNRESET)
         else:
-            self.flow.mark_delivered(count)
+            self.flow.mark_delivered(count, memory.get_window(self._owner))
 
     def _wind_up(self) -> None:
         """Pass the other application's end or reset on, once the bytes before it are delivered."""
@@ -269,7 +279,16 @@ class Stream(ABC, Generic[FlowKind]):
             self._timer.start(CHECK_S)
             if self._loop.now >= self._deadline:
                 self.give_up(Reason.CUT)
+        if self._loop.now - self._transfer_at < CHECK_S:
+            self._timer.start(CHECK_S)
+        elif not self.flow.unread.size:
+            self._end_transfer()
         self.advance()
+
+    def _end_transfer(self) -> None:
+        if self._transfer_at:
+            self._transfer_at = 0.0
+            self._state.memory.add_transfers(self._owner, -1)
 
     def _count_memory(self, *, is_blocked: bool) -> None:
         cost = SOCKET_BYTES + self.flow.kept.size + self.flow.unread.size + (BLOCKED_BYTES if is_blocked else 0)
@@ -284,6 +303,7 @@ class Stream(ABC, Generic[FlowKind]):
             self._has_ended = True
             self._timer.close()
             self._state.memory.add(self._owner, -self._cost)
+            self._end_transfer()
             self._forget()
 
     def _describe_times(self) -> tuple[float, float, float]:
