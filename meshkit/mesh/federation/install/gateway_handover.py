@@ -55,7 +55,7 @@ DRAIN_S = 3.0
 """Seconds without new connections, in which requests can finish."""
 
 EXPOSED_DRAIN_S = 20.0
-"""The same time with exposed Services, whose proxies start requests on a connection for 15 s."""
+"""The same time with exposed Services, because proxies of 0.4.0 start requests on a connection for 15 s."""
 
 UNOBSERVED_S = 30.0
 """Seconds after which meshkit stops waiting if no connection has reached any pod, as in a mesh that is down."""

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator
 
 from meshkit.services.expose.pod import envoy_telemetry
@@ -28,10 +29,14 @@ RENEWAL_S = 15
 RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}
 """After this time, new requests use a new connection, so that they spread over new proxies, and lanes become free."""
 
-POLL_RENEWAL = {"max_connection_duration": "60s"}
-"""The same for the agent's polls of another datacenter, which notice in this way that new connections fail.
+SHORT_IDLE = {"idle_timeout": "1s"}
+"""An idle connection to the relay holds a lane, and a new one costs no round trip."""
+
+POLL_RENEWAL = {"max_connection_duration": f"{random.randint(300, 600)}s"}  # noqa: S311 - no secret
+"""The age of the connection for the polls of another datacenter. Each pod has its own, so that few end together.
 
 Each connection holds a NAT port for two more minutes. The agent repeats a poll that an ending gateway has interrupted.
+If new connections fail, the relay's dials show that sooner, and the resulting detour replaces this connection too.
 """
 
 WAN_PINGS = {"connection_keepalive": {"connection_idle_interval": "0.1s", "timeout": "1.5s"}}
@@ -111,7 +116,7 @@ def _create_import_cluster(view: View, port: Import, datacenter: str) -> Json:
     cluster = {key: value for key, value in create_cluster(name, []).items() if key not in SOCKET_OPTIONS} | {
         "load_assignment": {"cluster_name": name, "endpoints": [{"lb_endpoints": [host]}]},
         "circuit_breakers": {"thresholds": [NO_LIMITS | limits]},
-        **create_upstream_options(http2 and http2 | {"max_concurrent_streams": STREAMS}, RENEWAL),
+        **create_upstream_options(http2 and http2 | {"max_concurrent_streams": STREAMS}, RENEWAL | SHORT_IDLE),
     }
     return _renew(cluster, view.get_detour(port["peers"][datacenter]).renewals)
 

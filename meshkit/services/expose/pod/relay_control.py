@@ -80,7 +80,7 @@ def _describe_peer(applied: Applied, identity: str) -> PeerSettings:
         timeout_s=detour.connect_timeout_s or DIAL_S,
         attempts=SHORT_ATTEMPTS if detour.connect_timeout_s else usual,
         renewals=detour.renewals,
-        is_used=not is_own and applied.is_used(identity),
+        is_used=not is_own and identity in view.responsive_peers and applied.is_used(identity),
     )
 
 

@@ -63,7 +63,8 @@ def test_own_namespace_needs_no_lane_through_the_network():
 
 @pytest.mark.parametrize(("weights", "is_used"), [({"eks": 1}, True), ({"aks": 1}, False)])
 def test_only_a_peer_with_traffic_is_used(weights, is_used):
-    assert create_settings(Routing(weights))["peers"]["far"]["is_used"] == is_used
+    assert create_settings(Routing(weights), responsive_peers={"far"})["peers"]["far"]["is_used"] == is_used
+    assert not create_settings(Routing(weights))["peers"]["far"]["is_used"]
 
 
 def test_responsive_peer_gets_more_attempts():

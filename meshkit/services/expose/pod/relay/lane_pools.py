@@ -1,9 +1,9 @@
 """Keep lanes to each peer ready, and notice when one has died silently.
 
-A pool follows the demand, because each lane takes a port of the cloud's NAT. It keeps one spare lane while traffic goes
-to its peer, and one more after each stream that had to wait. A minute later, it closes the lanes that nothing has used.
-It replaces an old or retired lane before closing it. Waiting streams take turns by port, so that a flood delays no
-other port.
+A pool follows the demand, because each lane takes a port of the cloud's NAT, also for two minutes after its end. It
+keeps one spare lane for an hour after each stream, and one more after each stream that found all lanes busy. A minute
+later, it closes the further lanes that nothing has used. It replaces an old or retired lane before closing it. Waiting
+streams take turns by port, so that a flood delays no other port.
 
 A stream that must move gets its lane from a pool for its pod. That pool names the pod in its handshakes.
 """
@@ -46,6 +46,13 @@ MAX_RETRY_S = 0.5
 SPARE_RETRY_S = 5.0
 """The first and the longest pause after a failed dial, and the pause if no stream waits."""
 
+WARM_S = 3600.0
+SHORT_STREAM_S = 2.0
+"""How long a pool keeps a spare lane after a stream, and how long it waits for its only lane before it dials one."""
+
+BUSY_AGE_S = 600.0
+"""The age by which a lane with traffic is replaced, so that new gateways get their share."""
+
 MAX_SPARES = 8
 MAX_IDLE = 256
 SWEEP_S = 60.0
@@ -85,6 +92,8 @@ class CallingLane(Lane):
         self.pool = pool
         self.hello: Hello | None = None
         self.user: Waiter | None = None
+        self.max_age_s = MAX_AGE_S
+        self._age_share = random.uniform(0.5, 1)  # noqa: S311 - so that lanes don't all take a new port at once
         self.retired_at = 0.0
         self.is_on_trial = False
         """Whether the lane is free, but must answer a ping before it gets a stream."""
@@ -94,6 +103,11 @@ class CallingLane(Lane):
         self._is_suspect = False
         self._has_pinged = False
         self._timer.start(pool.peer["timeout_s"])
+
+    @property
+    def is_old(self) -> bool:
+        """Return whether the lane should be replaced."""
+        return self._loop.now - self.born_at > self._age_share * self.max_age_s
 
     def send(self, kind: int, payload: bytes = b"") -> None:
         """Add a frame to the output, and expect its answer."""
@@ -112,6 +126,7 @@ class CallingLane(Lane):
     def release(self) -> None:
         """Return to the pool."""
         super().release()
+        self.max_age_s = BUSY_AGE_S
         self.user = None
         self._has_pinged = True
         self._hear()
@@ -215,6 +230,7 @@ class Pool:
         self._fewest_idle = 0
         self._dials_due = 0.0
         self._spares_due = 0.0
+        self._warm_until = 0.0
         self._old_release_until = 0.0
         self._timer = Timer(state.loop, self._fill)
 
@@ -249,13 +265,13 @@ class Pool:
 
     def sweep(self) -> None:
         """Close the lanes that nothing has used since the last call, and retire the old ones."""
-        needed = int(self.peer["is_used"])
+        needed = int(self._is_warm())
         unused = max(min(self._fewest_idle, len(self._idle)) - needed, 0)
         self._extra_spares = max(self._extra_spares - unused, 0)
         for lane in list(self._idle)[:unused]:
             self._discard(lane)
         for lane in list(self.lanes):
-            if self.state.loop.now - lane.born_at > MAX_AGE_S:
+            if lane.is_old:
                 lane.retire()
         self._fewest_idle = len(self._idle)
         self.patience_s /= 2
@@ -268,16 +284,20 @@ class Pool:
 
     def request(self, stream: Waiter) -> None:
         """Give a stream a lane, now or later."""
+        now = self.state.loop.now
+        self._warm_until = now + WARM_S
         if free := self._idle or self._retired:
+            if free is self._idle and not self._extra_spares:
+                self._spares_due = max(self._spares_due, now + SHORT_STREAM_S)
             lane = free.popitem()[0]  # the latest one has the warmest congestion window
             self._fewest_idle = min(self._fewest_idle, len(self._idle))
             if not stream.use_lane(lane):
                 free[lane] = None
-        elif self.state.loop.now < self._old_release_until:
+        elif now < self._old_release_until:
             stream.call_old_release(self)
             return
         else:
-            self._extra_spares = min(self._extra_spares + 1, MAX_SPARES)
+            self._add_demand()
             self._fewest_idle = 0
             self.enqueue(stream)
         self._fill()
@@ -358,6 +378,18 @@ class Pool:
                 stream.call_old_release(self)
         self._fill()
 
+    def _is_warm(self) -> bool:
+        return self.peer["is_used"] and self.state.loop.now < self._warm_until
+
+    def _add_demand(self) -> None:
+        """Note that a stream must wait. It shows the need for more spares only if other lanes are busy."""
+        if not self.lanes:
+            self._spares_due = max(self._spares_due, self.state.loop.now + SHORT_STREAM_S)
+        else:
+            self._extra_spares = min(self._extra_spares + 1, MAX_SPARES)
+            if not self.failures:
+                self._spares_due = 0.0
+
     def _list_waiting(self) -> list[Waiter]:
         return [stream for streams in self._waiting.values() for stream in streams]
 
@@ -395,7 +427,7 @@ class Pool:
 
     def _fill(self) -> None:
         now = self.state.loop.now
-        spares = 0 if self._pod else max(self._extra_spares, self.peer["is_used"])
+        spares = 0 if self._pod else max(self._extra_spares, self._is_warm())
         missing = self._waiting_count + spares - len(self._idle) - len(self._dialing)
         if missing <= 0:
             return

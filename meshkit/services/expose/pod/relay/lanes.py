@@ -22,8 +22,8 @@ BUFFER = memoryview(bytearray(256 << 10))
 LANE_BYTES = 80 << 10
 """The memory of a TLS connection with its buffers."""
 
-MAX_AGE_S = 600.0
-"""The age at which a caller replaces a free lane, so that both certificates are verified again."""
+MAX_AGE_S = 3600.0
+"""The age by which a caller replaces a free lane, so that both certificates are verified again."""
 
 PING_S = 30.0
 """The longest silence before a caller's ping. It keeps the lane in the tables of NATs and load balancers."""

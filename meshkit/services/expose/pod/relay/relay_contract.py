@@ -87,7 +87,7 @@ class PeerSettings(TypedDict):
     renewals: int
     """Changes when open lanes may lead to a lost node."""
     is_used: bool
-    """Whether applications' traffic goes there, so that a lane should wait for it."""
+    """Whether applications' traffic goes there and the peer responds, so that a lane should wait for it."""
 
 
 class ImportSettings(TypedDict):

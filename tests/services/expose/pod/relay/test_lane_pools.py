@@ -4,7 +4,7 @@ import pytest
 
 from linux_only import needs_linux
 from meshkit.services.expose.pod.relay.event_loop import Timer
-from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, OVERLAP_S, Pool
+from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, OVERLAP_S, WARM_S, Pool
 from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S
 from meshkit.services.expose.pod.relay.mesh_port import MeshPort
 from meshkit.services.expose.pod.relay.relay_state import RelayState
@@ -48,7 +48,8 @@ class Relay:
         self.port.update({"spiffe_id": OWN, "siblings": [], "ready_siblings": [], "exports": [], "intentions": []})
         self.pool = Pool(self.state, PEER, self.port.accept_own)
         self.pool.update(PEER)
-        self.settle()
+        assert not self.pool.lanes
+        self.burst(1)
 
     def run_until(self, condition):
         while not condition():
@@ -97,6 +98,25 @@ def test_pool_keeps_no_lane_to_an_unused_peer(relay):
     assert relay.pool.is_empty
 
 
+def test_sporadic_streams_share_one_lane_until_an_hour_has_passed(relay):
+    for _ in range(5):
+        relay.burst(1)
+    assert len(relay.pool.lanes) == 1
+    relay.pool._warm_until -= WARM_S
+    relay.pool.sweep()
+    relay.pool.sweep()
+    assert relay.pool.is_empty
+
+
+def test_long_stream_gets_a_spare_lane_beside_it(relay):
+    relay.pool.request(Stream())
+    relay.run_until(lambda: len(relay.pool.lanes) == 2)
+    relay.settle()
+    second = Stream()
+    relay.pool.request(second)
+    assert second.lane
+
+
 def test_flood_on_one_port_delays_no_other_port(relay):
     started = []
     for key in ["flood"] * 100 + ["web"]:
@@ -108,6 +128,7 @@ def test_flood_on_one_port_delays_no_other_port(relay):
 @pytest.mark.parametrize("cause", ["age", "drain", "new sibling"])
 def test_lane_is_replaced_before_it_closes(relay, cause):
     (old,) = relay.pool.lanes
+    relay.pool._spares_due = 0.0
     old.born_at -= MAX_AGE_S + OVERLAP_S
     if cause == "age":
         relay.pool.sweep()
