@@ -5,6 +5,7 @@ The tests continue each other. pytest's option -rP shows how many ports each ste
 
 import json
 import sys
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from lab_clusters import FIRST, PAIR, SECOND
 
 from meshkit.lab import cluster_registry, lab_network
 from meshkit.lab.lab_processes import run
+from meshkit.lab.strict import strict_profile
 from meshkit.lab.traffic import cloud_rules
 
 pytestmark = pytest.mark.lab
@@ -24,6 +26,14 @@ PROBES = (f"{FIRST}/mesh-probe-{FIRST}", f"{SECOND}/mesh-probe-{SECOND}")
 ROOM = 48
 """The most ports that may be in use after a step. The rest is for the users."""
 
+CALLERS = ("shop", *(f"team-{number}" for number in range(1, 10)))
+SMALL_PROXIES = ("cpu=10m", "agentCpu=10m")
+"""Twenty proxies fit on a node with two cores only with these requests, and without the profile's minimum."""
+
+WATCH_S = 200
+"""Longer than the NAT holds a closed connection's port, so that the count includes the renewed connections."""
+
+CALL = "import urllib.request; print(urllib.request.urlopen('http://common:8080', timeout=20).status)"
 CONNECT = """
 import socket, time
 held = [socket.create_connection(("raw", 8080)) for _ in range(80)]
@@ -47,6 +57,37 @@ def clusters(unfederated, strict):
     unfederated.destroy()
     for name in PAIR:
         strict.kubectl(name, "delete", "namespace", "shop", "consul", "--ignore-not-found")
+
+
+@pytest.fixture
+def callers(clusters):
+    """Yield ten namespaces of the first cluster that can call the backend as ``common``."""
+    frontend = (EXAMPLES / "frontend.yaml").read_text()
+    others = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": CALLERS[1:]}
+    try:
+        limit_minimum_requests(clusters, {"namespaceSelector": {"matchExpressions": [others]}})
+        for name in CALLERS[1:]:
+            clusters.kubectl(FIRST, "apply", "-f", "-", text=frontend.replace("shop", name))
+            clusters.kubectl(FIRST, "label", "namespace", name, "meshkit.dev/lab-excluded=true")
+        # Otherwise, expose would replace the serving proxies while the new ones connect to them.
+        clusters.meshkit(
+            "expose", "proxies", *(f"{name}/shop" for name in PAIR), *(f"--set={each}" for each in SMALL_PROXIES)
+        )
+        with counted("expose to ten namespaces"):
+            settings = (f"--proxy-setting={each}" for each in SMALL_PROXIES)
+            targets = (f"--to={FIRST}/{name}" for name in CALLERS)
+            clusters.meshkit("expose", EXPOSED[1], "--as", "common", *targets, *settings)
+        yield CALLERS
+    finally:
+        clusters.meshkit("expose", "delete", "common", "--yes", check=False)  # expose may have failed
+        clusters.kubectl(FIRST, "delete", "namespace", *CALLERS[1:], "--ignore-not-found")
+        limit_minimum_requests(clusters, None)
+
+
+def limit_minimum_requests(lab, resources):
+    """Choose the resources of the first cluster whose requests the profile raises. None stands for all."""
+    patch = json.dumps({"spec": {"matchResources": resources}})
+    lab.kubectl(FIRST, "patch", "mutatingadmissionpolicybinding", "lab-requests", "--type=merge", "-p", patch)
 
 
 def list_nodes():
@@ -130,6 +171,21 @@ def test_replacement_of_gateways_leaves_room(clusters):
     with counted("rotate tokens"):
         clusters.meshkit("rotate", "tokens", "--yes")
     assert max(count_ports()) <= ROOM
+
+
+def test_idle_mesh_with_ten_calling_namespaces_fits(clusters, callers):
+    free_ports()
+    counts = []
+    deadline = time.monotonic() + WATCH_S
+    while time.monotonic() < deadline:
+        time.sleep(5)
+        counts.append(max(count_ports()))
+    sys.stdout.write(f"{counts} ports of an idle mesh\n")
+    assert max(counts) < strict_profile.get_nat().ports
+
+    for name in callers:
+        assert clusters.kubectl(FIRST, "-n", name, "exec", "deploy/frontend", "--", "python3", "-c", CALL) == "200\n"
+    sys.stdout.write(f"{count_ports()} ports after a call from each namespace\n")
 
 
 def test_cut_link_is_not_taken_for_exhausted_ports(clusters):
