@@ -10,7 +10,7 @@ import socket
 import ssl
 import threading
 from collections import deque
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, chdir, contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from random import Random
@@ -18,15 +18,18 @@ from typing import NamedTuple
 
 import pytest
 from datapath.mesh import CALLER, NAMESPACE, Authority, Mesh, wait_for
+from datapath.relays import list_sockets
 from datapath.sockets import WAIT_S, Server, assert_open, receive
 
 from fuzz.mutation import mutate
 from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.site_configs import get_identity
+from meshkit.services.expose.pod import relay_control
 from meshkit.services.expose.pod.proxy_names import SERVICE_HEADER
 from meshkit.services.expose.pod.relay import frames
 from meshkit.services.expose.pod.relay.frames import POSITION, POSITIONS, Request, encode
 from meshkit.services.expose.pod.relay.lanes import LANE_BYTES
+from meshkit.services.expose.pod.relay.relay_contract import RETIRE, SERVE
 from meshkit.services.expose.pod.relay.relay_state import FULL_SHARE
 
 FAULTY = Place("aks", "faulty")
@@ -123,6 +126,11 @@ class GuardedMesh(Mesh):
             yield peer
 
 
+def shut_down(connection):
+    with suppress(OSError):
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
+
+
 class FaultyGateway(Server):
     """Answers the caller's lanes itself, and passes the agent's polls on. ``received`` has the kinds of all frames."""
 
@@ -139,11 +147,23 @@ class FaultyGateway(Server):
         self._start(self._serve)
         self.callback(self._use, self._link)
         self._use(self)
+        self._end_free_lanes()
         return self
 
     def _use(self, link):
         self._mesh.links["eks"] = link
         self._mesh.apply()
+
+    def _end_free_lanes(self):
+        """Let the caller close its lanes through the real gateways, except for that of the bystander."""
+
+        def has_ended():
+            with chdir(self._mesh.server().folder):
+                relay_control.read_status(RETIRE)
+                relay_control.read_status(SERVE)
+            return len(list_sockets(self._mesh.caller, f"dport = :{self._link.port}")) == 1
+
+        wait_for(has_ended, "the end of the free lanes")
 
     def _start(self, function, *arguments):
         def run():
@@ -159,6 +179,7 @@ class FaultyGateway(Server):
     def _dispatch(self, client):
         if frames.ALPN.encode() in client.recv(1 << 14, socket.MSG_PEEK):
             with self._context.wrap_socket(client, server_side=True) as connection:
+                self.callback(shut_down, connection)
                 self._answer(Peer(connection))
         else:
             with client, socket.create_connection(("127.0.0.1", self._link.port), WAIT_S) as server:

@@ -187,6 +187,8 @@ def test_request_that_has_arrived_is_never_repeated(mesh, loss, protocol):
         server.script = getattr(holder, f"answer_{protocol}")
         send = partial(post, mesh.expose(name, protocol, {"overflow": (503,)}, eks=server.port, gke=server.port))
 
+        with send(protocol, "/first") as read_error:  # a lane can resume only after its first round trip
+            assert (read_error(), holder.paths.get(timeout=WAIT_S)) == ("", "/first")
         with send(protocol, "/once") as read_error:
             assert holder.paths.get(timeout=WAIT_S) == "/once"
             with lose(mesh):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from datapath.mesh import TRUST_DOMAIN, Link, Mesh, Pod, wait_for
-from datapath.relays import create_impatient_mesh, list_sockets, pause_relay, restart_relay, wait_for_failures
+from datapath.relays import create_impatient_mesh, pause_relay, restart_relay, wait_for_failures
 from datapath.sockets import RESET, WAIT_S, Balancer, Server, assert_open, describe, receive
 from datapath.tcp_scripts import NOISE
 
@@ -131,11 +131,16 @@ def test_streams_leave_silent_gateway(mesh, server):
         balancer.lose_node(keeps_every=1)
 
 
+def leave_spare_lane(mesh, server, port):
+    for end in server.open_pair(port):
+        end.close()
+    wait_for(lambda: not mesh.caller.read()["open"], "a free lane")
+
+
 def test_first_bytes_in_silent_lane_reach_server_once(mesh, server):
     balancer = add_balancer(mesh)
     port = mesh.expose("db", "tcp", eks=server.port)
-    server.open_pair(port)  # after this, a spare lane is ready
-    mesh.apply()
+    leave_spare_lane(mesh, server, port)
     balancer.lose_node(keeps_every=1)
     client = server.connect(port)
     client.sendall(b"order")
@@ -148,8 +153,7 @@ def test_first_bytes_in_silent_lane_never_reach_another_cluster(tmp_path, server
     with Mesh(tmp_path, servers=("eks", "gke")) as mesh, Server() as other:
         mesh.rules["weights"]["db"] = {"eks": 1}
         port = mesh.expose("db", "tcp", {"outage_s": WAIT_S}, eks=server.port, gke=other.port)
-        server.open_pair(port)
-        mesh.apply()
+        leave_spare_lane(mesh, server, port)
         with mesh.links["eks"].cut():
             client = server.connect(port)
             client.sendall(b"order")
@@ -178,8 +182,7 @@ def test_streams_of_lost_cluster_are_reset_if_another_is_ready(tmp_path, server)
 def test_new_stream_avoids_dead_spare_lanes_after_agent_sees_lost_gateway(mesh, server):
     balancer = add_balancer(mesh)
     port = mesh.expose("db", "tcp", eks=server.port)
-    wait_for(lambda: list_sockets(mesh.caller, f"dport = :{balancer.port}"), "a spare lane")
-    mesh.apply()
+    leave_spare_lane(mesh, server, port)
     with Server(backlog=0) as silent:
         silent.connect(silent.port)  # fills the queue, so that the address drops each SYN
         balancer.lose_node(keeps_every=1)
