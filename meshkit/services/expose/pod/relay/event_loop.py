@@ -172,11 +172,12 @@ GRACEFUL = struct.pack("ii", 0, 0)
 """The values of SO_LINGER with which closing a socket sends a reset, or a FIN."""
 
 TCP_KEEPIDLE = 4
-"""Linux's number. Python on macOS lacks the name."""
+TCP_NOTSENT_LOWAT = 25
+"""Linux's numbers. Some builds of Python lack the names."""
 
 TCP_OPTIONS = (
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-    (socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES),
+    (socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, TCP_KEEPIDLE, KEEPALIVE_IDLE_S),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S),
