@@ -34,6 +34,7 @@ from meshkit.services.expose.pod.relay.relay_contract import (
     ImportSettings,
     Settings,
     create_proxy_header,
+    get_identity,
 )
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, RelayState
 from meshkit.services.expose.pod.relay.streams import CHECK_S, RESUME_S, Stream
@@ -47,7 +48,9 @@ SILENT_S = 120.0
 STEADY_S = 5.0
 """A stream that loses two lanes within this time, and passes no byte between, pauses and keeps its first deadline."""
 
-MAX_OUTAGE_S = 0xFFFF
+MAX_REQUESTED_OUTAGE_S = 0xFFFF
+"""The largest value that fits into OPEN."""
+
 ID_BYTES = 16
 RETRIED = (Reason.BUSY, Reason.UNKNOWN_PORT, Reason.STOPPED)
 """The refusals that another of the peer's pods may not repeat."""
@@ -68,7 +71,7 @@ class Caller:
 
     def update(self, settings: Settings) -> None:
         """Apply new settings. The streams of a removed port or peer continue."""
-        self.identity = settings["spiffe_id"].rpartition("/")[2]
+        self.identity = get_identity(settings["spiffe_id"])
         self._limit = settings["connections"]
         self.imports = {each["key"]: each for each in settings["imports"]}
         for identity, peer in settings["peers"].items():
@@ -134,7 +137,7 @@ class CallingStream(Stream[CallingFlow]):
     """A client's connection."""
 
     def __init__(self, caller: Caller, port: ImportSettings, connection: socket.socket, client: str) -> None:
-        outage_s = min(math.ceil(port["outage_s"]), MAX_OUTAGE_S)
+        outage_s = min(math.ceil(port["outage_s"]), MAX_REQUESTED_OUTAGE_S)
         request = Request(
             os.urandom(ID_BYTES),
             b"",

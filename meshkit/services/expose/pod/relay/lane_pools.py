@@ -20,7 +20,7 @@ from meshkit.services.expose.pod.relay.ciphers import Cipher
 from meshkit.services.expose.pod.relay.event_loop import Timer
 from meshkit.services.expose.pod.relay.frames import Hello, ProtocolError
 from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S, PING_S, Lane
-from meshkit.services.expose.pod.relay.relay_contract import PeerSettings
+from meshkit.services.expose.pod.relay.relay_contract import PeerSettings, get_identity
 from meshkit.services.expose.pod.relay.relay_state import RelayState
 from meshkit.services.expose.pod.relay.streams import CHECK_S
 
@@ -58,6 +58,9 @@ MAX_IDLE = 256
 SWEEP_S = 60.0
 OVERLAP_S = 1.0
 """The time for which a retired lane is still used, while its replacement opens."""
+
+MAX_DOUBLINGS = 8
+"""Enough to raise the pause before a spare lane from ``RETRY_S`` to ``SPARE_RETRY_S``."""
 
 OLD_RELEASE_S = 10.0
 """The time for which new streams avoid lanes after a handshake has reached a proxy of 0.4.0."""
@@ -414,14 +417,14 @@ class Pool:
     def _count_failure(self) -> None:
         now = self.state.loop.now
         if not self._pod:  # a lost pod says nothing about the others
-            identity = self.peer["spiffe_id"].rpartition("/")[2]
+            identity = get_identity(self.peer["spiffe_id"])
             self.state.ledger.events[f"cluster.peer.{identity}.upstream_cx_connect_fail"] += 1
         if now < self._dials_due:
             return
         self.failures += 1
         pause_s = min(RETRY_S * max(self.failures // self.peer["attempts"], 1), MAX_RETRY_S)
         self._dials_due = now + pause_s
-        self._spares_due = now + min(RETRY_S * 2 ** min(self.failures, MAX_SPARES), SPARE_RETRY_S)
+        self._spares_due = now + min(RETRY_S * 2 ** min(self.failures, MAX_DOUBLINGS), SPARE_RETRY_S)
         for stream in self._list_waiting():
             stream.count_failure(self)
 

@@ -104,9 +104,9 @@ class Lane(ABC):
         if events == WRITABLE:
             self._continue()
             return
-        is_tight = self._state.memory.is_full
+        size = RECORD_BYTES if self._state.memory.is_full else len(BUFFER)
         try:
-            count = self._watch.socket.recv_into(BUFFER, RECORD_BYTES if is_tight else 0)
+            count = self._watch.socket.recv_into(BUFFER, size)
         except BlockingIOError:
             return
         except OSError:

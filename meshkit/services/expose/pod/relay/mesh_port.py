@@ -28,7 +28,7 @@ from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW
 from meshkit.services.expose.pod.relay.frames import HELLO_FIELDS, ProtocolError
 from meshkit.services.expose.pod.relay.lane_pools import POD_ALPN
 from meshkit.services.expose.pod.relay.lanes import LANE_BYTES, MAX_AGE_S, PING_S, Lane
-from meshkit.services.expose.pod.relay.relay_contract import TLS_SOCKET, Settings, create_proxy_header
+from meshkit.services.expose.pod.relay.relay_contract import TLS_SOCKET, Settings, create_proxy_header, get_identity
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, SOCKET_BYTES
 from meshkit.services.expose.pod.relay.serving_streams import Server
 
@@ -103,7 +103,7 @@ class MeshPort:
 
     def _follow_denials(self, settings: Settings) -> None:
         def may_call(caller: str) -> bool:
-            return is_allowed(settings["intentions"], caller.rpartition("/")[2])
+            return is_allowed(settings["intentions"], get_identity(caller))
 
         keys = {each["key"] for each in settings["exports"]}
         permits = {(each["key"], name) for each in settings["exports"] for name in filter(may_call, each["callers"])}

@@ -66,6 +66,11 @@ def create_proxy_header(source: str, label: str) -> bytes:
     return PROXY_SIGNATURE + struct.pack("!H", len(body)) + body
 
 
+def get_identity(spiffe_id: str) -> str:
+    """Return the Consul service that a SPIFFE ID names."""
+    return spiffe_id.rpartition("/")[2]
+
+
 def get_permit(spiffe_id: str, key: str) -> str:
     """Return the label of a stream that a caller may use for requests to one port."""
     return f"{spiffe_id} {key}"

@@ -65,7 +65,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     relay = Relay(int(os.environ.get(MEMORY_VARIABLE, DEFAULT_LIMITS["memory_bytes"])))
     gc.freeze()
-    bytes(KEPT_HEAP_BYTES // 2)
+    bytes(KEPT_HEAP_BYTES // 2)  # freed at once, which sets glibc's threshold
     relay.run()
 
 

@@ -21,7 +21,7 @@ from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW
 from meshkit.services.expose.pod.relay.frames import POSITIONS, Reason, Request
 from meshkit.services.expose.pod.relay.lane_pools import Pool
 from meshkit.services.expose.pod.relay.lanes import Lane, Rider
-from meshkit.services.expose.pod.relay.relay_contract import ImportSettings
+from meshkit.services.expose.pod.relay.relay_contract import ImportSettings, get_identity
 from meshkit.services.expose.pod.relay.relay_state import RelayState
 from meshkit.services.expose.pod.relay.serving_streams import Server
 
@@ -56,7 +56,7 @@ def serve(server: Server, connection: socket.socket, address: str, first_record:
     """Serve the call of a TCP port."""
 
     def start(call: PlainCall) -> None:
-        identity = call.cipher.peer.rpartition("/")[2]
+        identity = get_identity(call.cipher.peer)
         client = next((each[1].decode() for each in OFFER.finditer(first_record) if each[1]), "")
         key = next((key for key in server.targets if get_alpn(key, identity).encode() in first_record), "")
         server.open(call, Request(os.urandom(16), b"", 0, 0, 0, is_known=False, is_http=False, key=key, client=client))

@@ -22,6 +22,7 @@ from meshkit.services.expose.pod.relay.relay_contract import (
     Ending,
     Settings,
     create_proxy_header,
+    get_identity,
     get_permit,
 )
 from meshkit.services.expose.pod.relay.relay_state import MEMORY_REFUSAL, RelayState
@@ -86,7 +87,7 @@ class Server:
         return None if identity in self._callers[request.key] else Reason.DENIED
 
     def _is_allowed(self, spiffe_id: str) -> bool:
-        return is_allowed(self._intentions, spiffe_id.rpartition("/")[2])
+        return is_allowed(self._intentions, get_identity(spiffe_id))
 
 
 class ServingStream(Stream[ServingFlow]):
