@@ -60,8 +60,8 @@ class LaneGate(ThreadedServer):
 
 
 def copy(source, target):
-    source.settimeout(None)
     with suppress(OSError):
+        source.settimeout(None)
         while data := source.recv(1 << 16):
             target.sendall(data)
     with suppress(OSError):

@@ -64,6 +64,8 @@ def test_replaced_chains_stay_only_while_connections_use_them(mesh):
                 mesh.apply()
             wait_for(lambda: count_parts(mesh)[0] <= parts[0] + 2, "the end of the unused chains")
             assert call(connection) == pod.name
+        mesh.links["eks"].kill()  # the polls keep their connection for minutes, perhaps on one of the replaced chains
+        mesh.links["eks"].start()
         wait_for(lambda: count_parts(mesh) == parts, "the end of all replaced parts")
 
 
