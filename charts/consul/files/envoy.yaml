@@ -13,8 +13,9 @@ static_resources:
         - {description: TCP_KEEPIDLE, level: 6, name: 4, int_value: 60}
         - {description: TCP_KEEPINTVL, level: 6, name: 5, int_value: 15}
         - {description: TCP_KEEPCNT, level: 6, name: 6, int_value: 4}
-        # Otherwise, the kernel holds up to 4 MiB for each client that has stopped reading.
-        - {description: TCP_NOTSENT_LOWAT, level: 6, name: 25, int_value: 131072}
+        # Otherwise, the kernel holds up to 4 MiB for each client that has stopped reading. With 512 KiB or less, a third
+        # of the send buffer stays empty, and one download at 70 ms is 15% slower.
+        - {description: TCP_NOTSENT_LOWAT, level: 6, name: 25, int_value: 1048576}
       listener_filters:
         - name: envoy.filters.listener.tls_inspector
           typed_config:
@@ -53,7 +54,7 @@ cluster_manager:
     socket_options:
       # The times of these keepalives are those of proxy-defaults between gateways, and the kernel's otherwise.
       - {description: SO_KEEPALIVE, level: 1, name: 9, int_value: 1}
-      - {description: TCP_NOTSENT_LOWAT, level: 6, name: 25, int_value: 131072}
+      - {description: TCP_NOTSENT_LOWAT, level: 6, name: 25, int_value: 1048576}
 # Refuse new connections before the kernel kills Envoy. Open connections stay, also those of Consul's servers. The kernel's
 # buffers count toward the container's limit too, but Envoy 1.36 can't read the usage of its cgroup. So leave them half.
 overload_manager:

@@ -555,7 +555,7 @@ spec:
                     level: 1
                     name: 9
                   - description: TCP_NOTSENT_LOWAT
-                    int_value: 131072
+                    int_value: 1048576
                     level: 6
                     name: 25
               layered_runtime:
@@ -631,7 +631,7 @@ spec:
                     level: 6
                     name: 6
                   - description: TCP_NOTSENT_LOWAT
-                    int_value: 131072
+                    int_value: 1048576
                     level: 6
                     name: 25
               stats_config:
