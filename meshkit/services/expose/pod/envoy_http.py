@@ -50,6 +50,7 @@ RUNTIME = {
                 "name": "http",
                 "static_layer": {
                     "envoy.reloadable_features.http_reject_path_with_fragment": False,
+                    # On the TLS connections of tests and of 0.4.0's callers, a reset would drop the data before it.
                     "envoy.reloadable_features.ssl_socket_report_connection_reset": False,
                     # Envoy would close a connection, with all its streams, after 250 calls that a client cancels early.
                     "overload.premature_reset_total_stream_count": MANY,

@@ -23,10 +23,11 @@ from typing import NamedTuple
 
 from meshkit.services.expose.pod import envoy_cancellations
 from meshkit.services.expose.pod.relay import event_loop, frames, pipes, released_proxies
+from meshkit.services.expose.pod.relay.calling_lanes import CallingLane
 from meshkit.services.expose.pod.relay.event_loop import Watch
 from meshkit.services.expose.pod.relay.flows import CallingFlow
 from meshkit.services.expose.pod.relay.frames import Hello, Reason, Request
-from meshkit.services.expose.pod.relay.lane_pools import CallingLane, Pool
+from meshkit.services.expose.pod.relay.lane_pools import Pool
 from meshkit.services.expose.pod.relay.lanes import Lane
 from meshkit.services.expose.pod.relay.relay_contract import (
     REFUSALS_SOCKET,

@@ -54,7 +54,7 @@ class Tls(Cipher):
 
     def encrypt(self, data: bytes) -> None:
         """Add bytes to the output."""
-        view = memoryview(data)
+        view = data if len(data) <= SLICE_BYTES else memoryview(data)
         for start in range(0, len(data), SLICE_BYTES):
             self._tls.write(view[start : start + SLICE_BYTES])
             self.output.append(self._outgoing.read())

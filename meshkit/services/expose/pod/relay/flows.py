@@ -44,6 +44,8 @@ class Flow:
         self.kept = ByteQueue()
         """The last bytes sent, which the other relay has not confirmed."""
         self.has_sent_end = False
+        self.is_sending = True
+        """Whether the application's bytes and its end are still wanted."""
         self.received = 0
         self.unread = ByteQueue()
         """The last bytes received, which the application has not taken."""
@@ -67,11 +69,6 @@ class Flow:
         """Return how many more bytes the application may send now. It is negative after an overdraft."""
         return min(self._limit - self.sent, MAX_WINDOW - self.kept.size)
 
-    @property
-    def is_sending(self) -> bool:
-        """Return whether the application's bytes and its end are still wanted."""
-        return not self.has_sent_end and not self._final
-
     def send(self, data: bytes) -> None:
         """Pass on bytes of the application."""
         self.sent += len(data)
@@ -81,12 +78,14 @@ class Flow:
     def end(self) -> None:
         """Pass on the application's end."""
         self.has_sent_end = True
+        self.is_sending = False
         self._write(frames.END)
         self._conclude()
 
     def reset(self, reason: Reason) -> None:
         """Report that the application's connection has failed, and drop the bytes that it has not taken."""
         self.unread.clear()
+        self.is_sending = False
         if not self._final:
             self.reason = reason
             self._final = (frames.RESET, reason.encode())
@@ -172,6 +171,7 @@ class Flow:
         self._conclude()
 
     def _finish(self) -> None:
+        self.is_sending = False
         self._final = self._final or (frames.DONE, b"")
         self._conclude()
         self._output = None

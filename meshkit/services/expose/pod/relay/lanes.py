@@ -1,4 +1,4 @@
-"""Move frames between a lane's socket and its stream. ``lane_pools`` and ``mesh_port`` add the two sides' parts.
+"""Move frames between a lane's socket and its stream. ``calling_lanes`` and ``mesh_port`` add the two sides' parts.
 
 A lane never half-closes, so it doesn't matter what gateways do with ends. It is always read, unless memory is tight.
 """
@@ -104,7 +104,8 @@ class Lane(ABC):
         if events == WRITABLE:
             self._continue()
             return
-        size = RECORD_BYTES if self._state.memory.is_full else len(BUFFER)
+        memory = self._state.memory
+        size = RECORD_BYTES if memory.used_bytes > memory.full_bytes else len(BUFFER)
         try:
             count = self._watch.socket.recv_into(BUFFER, size)
         except BlockingIOError:

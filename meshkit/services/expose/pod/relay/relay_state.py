@@ -41,6 +41,7 @@ class Memory:
         self.used_bytes = 0
         self._owned: dict[str, int] = {}
         self._transfers = Counter[str]()
+        self.full_bytes = FULL_SHARE * self.limit_bytes
         self._busy_bytes = BUSY_SHARE * self.limit_bytes
 
     @property
@@ -51,7 +52,7 @@ class Memory:
     @property
     def is_full(self) -> bool:
         """Return whether no owner gets a new stream."""
-        return self.used_bytes > FULL_SHARE * self.limit_bytes or self._lacks_files(FULL_FILES_SHARE)
+        return self.used_bytes > self.full_bytes or self._lacks_files(FULL_FILES_SHARE)
 
     @property
     def is_exhausted(self) -> bool:

@@ -73,6 +73,7 @@ class Stream(ABC, Generic[FlowKind]):
         self._began_at = state.loop.now
         self._opened_at = 0.0
         self._deadline = 0.0
+        self._confirm_due = 0.0
         self._undelivered = (0, 0.0)
         """The bytes that a reset waits for, and the time at which their number last changed."""
         self._cost = 0
@@ -109,7 +110,8 @@ class Stream(ABC, Generic[FlowKind]):
     def advance(self) -> None:
         """Deliver what has arrived, pass ends on, and choose the events to wait for."""
         flow = self.flow
-        if self._is_connected and flow.unread.size:
+        unread = flow.unread
+        if self._is_connected and unread.size:
             self._deliver()
         if self._is_connected and (flow.has_got_end or flow.is_finished):
             self._wind_up()
@@ -118,13 +120,20 @@ class Stream(ABC, Generic[FlowKind]):
         if flow.is_finished and not self._has_socket():
             self._end()
             return
-        if flow.needs_confirmation:
+        if flow.needs_confirmation and not self._confirm_due:
+            self._confirm_due = self._loop.now + CHECK_S
             self._timer.start(CHECK_S)
-        can_read = self._can_read()
+        can_read = self._get_room() > 0
         if self._watch and self._is_connected:
-            events = (READABLE if can_read else 0) | (WRITABLE if flow.unread.size else 0)
+            events = (READABLE if can_read else 0) | (WRITABLE if unread.size else 0)
             self._watch.wait_for(events if events or not self._has_hung_up else None)
-        self._count_memory(is_blocked=bool(flow.unread.size) or (flow.is_sending and not can_read))
+        held = flow.kept.size + unread.size + (self.lane.output.size if self.lane else 0)
+        if unread.size or (not can_read and flow.is_sending):
+            held += BLOCKED_BYTES
+        cost = (held // SOCKET_BYTES + 1) * SOCKET_BYTES  # in steps, so that small messages change nothing
+        if cost != self._cost:
+            self._state.memory.add(self._owner, cost - self._cost)
+            self._cost = cost
 
     def abort(self, reason: Reason) -> None:
         """Reset both applications' connections. This relay's application gets no further byte."""
@@ -158,26 +167,37 @@ class Stream(ABC, Generic[FlowKind]):
     def _has_socket(self) -> bool:
         return self._watch is not None
 
-    def _can_read(self) -> bool:
+    def _get_room(self) -> int:
+        """Return how many bytes the relay may read from the application now."""
         flow = self.flow
-        if not flow.is_sending or flow.room <= 0 or (self.lane and self.lane.output.size):
-            return False
-        return flow.kept.size < TIGHT_BYTES or not self._state.memory.is_tight(self._owner)
+        if not flow.is_sending or (self.lane and self.lane.output.size):
+            return 0
+        if flow.kept.size >= TIGHT_BYTES and self._state.memory.is_tight(self._owner):
+            return 0
+        return flow.room
 
     def _read(self) -> None:
-        if not self._watch or not self._can_read():
+        room = self._get_room()
+        if not self._watch or room <= 0:
             return
         try:
-            count = self._watch.socket.recv_into(BUFFER, min(self.flow.room, len(BUFFER)))
+            count = self._watch.socket.recv_into(BUFFER, min(room, len(BUFFER)))
         except BlockingIOError:
             return
         except OSError:
             self._drop_socket(Reason.RESET)
             return
-        if count:
-            self.flow.send(bytes(BUFFER[:count]))
-        else:
+        if not count:
             self._send_end()
+            return
+        self.flow.send(bytes(BUFFER[:count]))
+        if 0 < self._confirm_due < self._loop.now + CHECK_S / 2:  # a packet of its own would wake up all hops
+            self._confirm()
+
+    def _confirm(self) -> None:
+        self._confirm_due = 0.0
+        if self.flow.needs_confirmation:
+            self.flow.confirm()
 
     def _read_rest(self, taken_error: int) -> None:
         """Pass on what a failed socket holds, and then the reset. ``taken_error`` is one that another call has got."""
@@ -208,7 +228,7 @@ class Stream(ABC, Generic[FlowKind]):
         except OSError as error:
             self._read_rest(error.errno or errno.ECONNRESET)
         else:
-            self.flow.mark_delivered(count, memory.get_window(self._owner))
+            self.flow.mark_delivered(count, memory.get_window(self._owner) if self._transfer_at else FIRST_WINDOW)
 
     def _wind_up(self) -> None:
         """Pass the other application's end or reset on, once the bytes before it are delivered."""
@@ -273,8 +293,10 @@ class Stream(ABC, Generic[FlowKind]):
         self._timer.start(CHECK_S)
 
     def _check(self) -> None:
-        if self.flow.needs_confirmation:
-            self.flow.confirm()
+        if self._confirm_due > self._loop.now:
+            self._timer.start(self._confirm_due - self._loop.now)
+        else:
+            self._confirm()
         if self._deadline and not self.flow.is_finished:
             self._timer.start(CHECK_S)
             if self._loop.now >= self._deadline:
@@ -289,14 +311,6 @@ class Stream(ABC, Generic[FlowKind]):
         if self._transfer_at:
             self._transfer_at = 0.0
             self._state.memory.add_transfers(self._owner, -1)
-
-    def _count_memory(self, *, is_blocked: bool) -> None:
-        cost = SOCKET_BYTES + self.flow.kept.size + self.flow.unread.size + (BLOCKED_BYTES if is_blocked else 0)
-        if self.lane:
-            cost += self.lane.output.size
-        if cost != self._cost:
-            self._state.memory.add(self._owner, cost - self._cost)
-            self._cost = cost
 
     def _end(self) -> None:
         if not self._has_ended:

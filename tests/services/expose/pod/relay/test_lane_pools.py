@@ -3,8 +3,9 @@
 import pytest
 
 from linux_only import needs_linux
+from meshkit.services.expose.pod.relay.calling_lanes import OVERLAP_S
 from meshkit.services.expose.pod.relay.event_loop import Timer
-from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, OVERLAP_S, WARM_S, Pool
+from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, WARM_S, Pool
 from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S
 from meshkit.services.expose.pod.relay.mesh_port import MeshPort
 from meshkit.services.expose.pod.relay.relay_state import RelayState
