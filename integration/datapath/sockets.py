@@ -42,7 +42,7 @@ class Server(ExitStack):
         return connection
 
     def has_new_connection(self):
-        return bool(select.select([self.socket], [], [], 0)[0])
+        return bool(find_ready([self.socket], 0))
 
     def open_pair(self, port):
         """Return the client's and the server's end of a connection to a port that leads here."""
@@ -100,6 +100,15 @@ class Balancer(Server):
                 target.shutdown(socket.SHUT_RDWR)
 
 
+def find_ready(sockets, timeout_s, event=select.POLLIN):
+    """Return the sockets with an event. select() would fail once the tests have reserved 1,024 ports."""
+    poller = select.poll()
+    for each in sockets:
+        poller.register(each, event)
+    ready = dict(poller.poll(1000 * timeout_s))
+    return [each for each in sockets if each.fileno() in ready]
+
+
 def assert_open(client, server):
     for sender, receiver in ((client, server), (server, client)):
         sender.sendall(b"x")
@@ -126,7 +135,7 @@ def wait_for_confirmation(connection):
 
 def fill(connection):
     """Send zeros until the path to the other end, which doesn't read, has taken none for half a second."""
-    while select.select([], [connection], [], 0.5)[1]:
+    while find_ready([connection], 0.5, select.POLLOUT):
         connection.send(bytes(1 << 16))
 
 

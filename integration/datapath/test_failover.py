@@ -1,12 +1,11 @@
 """Test what happens to new and open connections when a link is silent, and when weights change."""
 
-import select
 import time
 from collections import Counter
 
 import pytest
 from datapath.mesh import WAIT_S, Mesh, wait_for
-from datapath.sockets import Server, assert_open, describe, receive
+from datapath.sockets import Server, assert_open, describe, find_ready, receive
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n"
 CUT = describe(b"", "ConnectionResetError")
@@ -32,7 +31,7 @@ def expose(mesh, servers, name, protocol="tcp", **options):
 def open_pair(servers, port):
     """Open a connection. Return the datacenter that gets it, and both ends."""
     client = servers["eks"].connect(port)
-    (ready,) = select.select([each.socket for each in servers.values()], [], [], WAIT_S)[0]
+    (ready,) = find_ready([each.socket for each in servers.values()], WAIT_S)
     name = next(name for name, each in servers.items() if each.socket is ready)
     pair = client, servers[name].accept()
     assert_open(*pair)

@@ -5,7 +5,6 @@ The tests speak the protocol of lanes themselves, with certificates of the mesh'
 
 import os
 import re
-import select
 import socket
 import ssl
 import threading
@@ -246,7 +245,7 @@ def bystander(mesh, database):
 
 
 def assert_unreached(*ports):
-    assert select.select([each.application.socket for each in ports], [], [], 0)[0] == []
+    assert not any(each.application.has_new_connection() for each in ports)
 
 
 def create_request(key, **fields):

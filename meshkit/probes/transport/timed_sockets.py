@@ -119,10 +119,12 @@ def enable_timestamps_globally() -> socket.socket:
     with suppress(OSError):
         enable_timestamps(own)
         own.bind(("127.0.0.1", 0))
+        arrival = select.poll()  # select() fails for file descriptors from 1024
+        arrival.register(own, select.POLLIN)
         end = monotonic_ns() + STAMPING_NS
         while monotonic_ns() < end:
             own.sendto(b"", own.getsockname())
-            select.select([own], [], [], STAMPING_NS * 1e-9)
+            arrival.poll(STAMPING_NS * 1e-6)
             message = receive(own, 0)
             if message is not None and message.stamp:
                 break

@@ -62,3 +62,15 @@ def test_first_probe_has_kernel_timestamp() -> None:
         command = [sys.executable, "-c", FIRST_PROBE]
         said = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, check=True)
         assert said.stdout.strip() == "kernel"
+
+
+@needs_linux("the kernel's timestamps")
+def test_enable_globally_works_in_process_with_many_open_files() -> None:
+    program = """
+import os, resource
+from meshkit.probes.transport import timed_sockets
+resource.setrlimit(resource.RLIMIT_NOFILE, (2048, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+files = [os.dup(1) for _ in range(1024)]
+print(timed_sockets.enable_timestamps_globally().fileno())
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", program])) > 1024
