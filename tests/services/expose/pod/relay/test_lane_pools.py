@@ -103,7 +103,7 @@ def test_sporadic_streams_share_one_lane_until_an_hour_has_passed(relay):
     for _ in range(5):
         relay.burst(1)
     assert len(relay.pool.lanes) == 1
-    relay.pool._warm_until -= WARM_S
+    relay.pool._warm_until -= 2 * WARM_S
     relay.pool.sweep()
     relay.pool.sweep()
     assert relay.pool.is_empty
