@@ -1,14 +1,17 @@
 """Test that connections reuse lanes, and that lanes follow the roots and hold many streams."""
 
+import signal
 import socket
+from contextlib import ExitStack
 
 import pytest
-from datapath.mesh import Authority, Mesh
-from datapath.sockets import Balancer, Server, assert_open, describe, receive
+from datapath.mesh import Authority, Mesh, wait_for
+from datapath.relays import list_sockets
+from datapath.sockets import WAIT_S, Balancer, Server, assert_open, describe, receive
 from datapath.web_pods import get, run_pods
 
 from meshkit.services.expose.pod.relay.frames import ALPN
-from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES
+from meshkit.services.expose.pod.relay.lane_pools import MAX_DIALS, MAX_SPARES
 
 
 class CountingBalancer(Balancer):
@@ -63,3 +66,25 @@ def test_limit_of_3000_connections_holds_across_a_lost_gateway(tmp_path):
         for pair in pairs:
             assert_open(*pair)
         assert mesh.count("db")["errors"] == 1
+
+
+def test_burst_opens_a_limited_number_of_handshakes_at_a_time(tmp_path):
+    with Mesh(tmp_path) as mesh, Server() as server:
+        port = mesh.expose("db", "tcp", {"outage_s": WAIT_S}, eks=server.port)
+        gateway = mesh.links["eks"]
+        with gateway.cut():
+            clients = [server.connect(port) for _ in range(3 * MAX_DIALS)]
+            wait_for(lambda: sum(mesh.caller.read()["open"].values()) == len(clients), "the relay's streams")
+            assert 0 < len(list_sockets(mesh.caller, f"dport = :{gateway.port}")) <= MAX_DIALS
+        for client in clients:
+            client.sendall(b"x")
+        assert [server.accept().recv(1) for _ in clients] == [b"x"] * len(clients)
+
+
+def test_connections_do_not_wait_for_the_agents(tmp_path):
+    with Mesh(tmp_path) as mesh, Server() as server, ExitStack() as paused:
+        port = mesh.expose("db", "tcp", eks=server.port)
+        for pod in mesh.pods.values():
+            pod.agent.send_signal(signal.SIGSTOP)
+            paused.callback(pod.agent.send_signal, signal.SIGCONT)
+        assert_open(*server.open_pair(port))

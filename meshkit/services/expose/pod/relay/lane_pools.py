@@ -188,7 +188,8 @@ class Pool:
             if stream.use_lane(lane):
                 break
         else:
-            if lane.retired_at or self._pod or self.state.memory.is_busy:
+            is_surplus = len(self._idle) >= MAX_SPARES and self.state.memory.is_busy
+            if lane.retired_at or self._pod or is_surplus:
                 self._discard(lane)
             else:
                 self._idle[lane] = None
@@ -238,7 +239,7 @@ class Pool:
         self._fill()
 
     def _is_warm(self) -> bool:
-        return self.peer["is_used"] and self.state.loop.now < self._warm_until
+        return self.peer["is_used"] and not self._pod and self.state.loop.now < self._warm_until
 
     def _add_demand(self) -> None:
         """Note that a stream must wait. It shows the need for more spares only if other lanes are busy."""
@@ -286,7 +287,7 @@ class Pool:
 
     def _fill(self) -> None:
         now = self.state.loop.now
-        spares = 0 if self._pod else max(self._extra_spares, self._is_warm())
+        spares = max(self._extra_spares, 1) if self._is_warm() else 0
         missing = self._waiting_count + spares - len(self._idle) - len(self._dialing)
         if missing <= 0:
             return

@@ -99,6 +99,24 @@ def test_pool_keeps_no_lane_to_an_unused_peer(relay):
     assert relay.pool.is_empty
 
 
+def test_pool_dials_no_spare_to_a_removed_peer(relay):
+    relay.burst(10)
+    relay.pool.update(PEER | {"is_used": False})
+    for lane in list(relay.pool.lanes):
+        lane.close()
+    relay.pool._spares_due = 0.0
+    relay.pool.update(PEER | {"is_used": False})
+    assert relay.pool.is_empty
+
+
+def test_pool_keeps_only_its_spares_while_memory_is_short(relay):
+    memory = relay.state.memory
+    memory.add("other", memory.limit_bytes // 2)
+    relay.burst(50)
+    memory.add("other", -memory.limit_bytes // 2)
+    assert len(relay.pool.lanes) == MAX_SPARES
+
+
 def test_sporadic_streams_share_one_lane_until_an_hour_has_passed(relay):
     for _ in range(5):
         relay.burst(1)
