@@ -194,7 +194,10 @@ class ConsulReader:
                 self._refusal = str(error)
                 self._refused_until = time.monotonic() + REFUSAL_S
             raise
-        leaf = choose_leaf(self._leaf, {key: found[key] for key in LEAF_KEYS})
+        leaf = {key: found[key] for key in LEAF_KEYS}
+        # The old and the new key may have signed within the same second, so the times can't decide between them.
+        if _is_outdated(leaf, self._active_root) or not _is_outdated(self._leaf, self._active_root):
+            leaf = choose_leaf(self._leaf, leaf)
         if leaf == self._leaf and time.monotonic() < self._refused_until:
             raise ProgramError(self._refusal)
         self._refused_until = 0.0

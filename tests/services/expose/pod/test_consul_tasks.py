@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import ssl
 import time
 from dataclasses import replace
 
@@ -33,6 +34,7 @@ class Consul:
         self.action = "allow"
         self.domain = "a.consul"
         self.day = 1
+        self.certificate = ""
         self.roots = []
         self.errors = {}
         self.primary_action = None
@@ -51,7 +53,7 @@ class Consul:
         if "roots" in path:
             return {"TrustDomain": self.domain, "Roots": self.roots or [{"RootCert": self.domain}]}
         dates = {"ValidAfter": f"2030-01-0{self.day}T00:00:00Z", "ValidBefore": f"2030-01-0{self.day}T00:10:00Z"}
-        return {"CertPEM": f"day {self.day}", "PrivateKeyPEM": "private", **dates}
+        return {"CertPEM": self.certificate or f"day {self.day}", "PrivateKeyPEM": "private", **dates}
 
     def close(self):
         pass
@@ -323,6 +325,15 @@ def test_deleted_secret_is_reported_and_does_not_block_start(secret):
     secret.data = None
     new = Proxy()
     assert (new.poll(), new.list_causes()) == (("day 1", True), [status_page.OBJECT_MISSING])
+
+
+def test_certificate_of_new_key_replaces_one_that_was_signed_in_the_same_second(consul):
+    proxy = Proxy()
+    for key in (b"old", b"new"):
+        consul.roots = [{"RootCert": "root", "ID": key.decode(), "Active": True, "SigningKeyID": key.hex(":")}]
+        consul.certificate = ssl.DER_cert_to_PEM_cert(key)
+        assert proxy.poll() == (consul.certificate, True)
+        assert proxy.state.get().view.issuer == key.decode()
 
 
 def test_refusal_outlasts_old_certificate_of_other_server(consul, first):
