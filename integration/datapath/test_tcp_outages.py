@@ -8,7 +8,14 @@ from pathlib import Path
 
 import pytest
 from datapath.mesh import TRUST_DOMAIN, Link, Mesh, Pod, wait_for
-from datapath.relays import create_impatient_mesh, pause_relay, restart_relay, wait_for_failures
+from datapath.relays import (
+    create_impatient_mesh,
+    list_sockets,
+    pause_relay,
+    restart_gateways,
+    restart_relay,
+    wait_for_failures,
+)
 from datapath.sockets import RESET, WAIT_S, Balancer, Server, assert_open, describe, receive
 from datapath.tcp_scripts import NOISE
 
@@ -146,6 +153,23 @@ def test_first_bytes_in_silent_lane_reach_server_once(mesh, server):
     client.sendall(b"order")
     client.shutdown(socket.SHUT_WR)
     assert receive(server.accept()) == describe(b"order")
+    assert not server.has_new_connection()
+
+
+def test_stream_survives_loss_of_new_lane_before_greeting_of_known_pod(mesh, server):
+    balancer = add_balancer(mesh)
+    port = mesh.expose("db", "tcp", eks=server.port)
+    leave_spare_lane(mesh, server, port)
+    balancer.largest_read = 10_000  # the first bytes travel with the end of the handshake
+    with pause_relay(mesh.caller):
+        restart_gateways(mesh)
+        wait_for(lambda: not list_sockets(mesh.caller, "state", "established", f"dport = :{balancer.port}"), "the loss")
+        client = server.connect(port)
+        client.sendall(DATA[:50_000])
+    serving = server.accept()
+    balancer.largest_read = 1 << 16
+    assert receive(serving, 50_000) == describe(DATA[:50_000], "open")
+    assert_open(client, serving)
     assert not server.has_new_connection()
 
 

@@ -61,6 +61,6 @@ def test_maintenance_raises_no_critical_alert(shop, monitors, views, operation):
             for view in ("status", "page"):
                 views.wait_for(view, lambda report: report.is_healthy)
             wait_for(is_quiet, "the end of pending critical alerts")
-    assert all(client.outcomes)
+    assert all(client.outcomes), shop.lab.meshkit("traffic", f"{SERVING}/both", "--requests", check=False).stdout
     critical = f"({WITH_DEFAULT_WAIT} unless {SERVERS_WERE_DOWN})" if operation is rotate else WITH_DEFAULT_WAIT
     assert [monitor.query(f"{critical} or {ABOUT_EXPOSURES}") for monitor in monitors] == [[], []]

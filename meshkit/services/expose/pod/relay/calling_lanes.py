@@ -49,6 +49,7 @@ class Owner(Protocol):
     state: RelayState
     peer: PeerSettings
     patience_s: float
+    known: dict[str, Hello]
 
     def add(self, lane: CallingLane) -> None:
         """Take a new or free lane."""
@@ -62,7 +63,7 @@ class Owner(Protocol):
     def add_patience(self, late_s: float) -> None:
         """Note that an answer has arrived this long after it was due."""
 
-    def count_success(self) -> None:
+    def count_success(self, hello: Hello) -> None:
         """Note that a serving relay has accepted a lane."""
 
     def meet_old_release(self, lane: CallingLane) -> None:
@@ -76,6 +77,8 @@ class CallingLane(Lane):
         super().__init__(pool.state, connection, cipher, address)
         self.pool = pool
         self.hello: Hello | None = None
+        self.destination: Hello | None = None
+        """The serving relay, as soon as the handshake or its HELLO has named it."""
         self.user: User | None = None
         self.max_age_s = MAX_AGE_S
         self._age_share = random.uniform(0.5, 1)  # noqa: S311 - so that lanes don't all take a new port at once
@@ -133,10 +136,11 @@ class CallingLane(Lane):
     def _start(self) -> None:
         if self.cipher.peer != self.pool.peer["spiffe_id"]:
             raise ProtocolError("the certificate is that of another service")
-        if not self.cipher.carries_frames:
+        if not self.cipher.alpn.startswith(frames.ALPN):
             self.pool.meet_old_release(self)
             return
         self.is_ready = True
+        self.destination = self.pool.known.get(self.cipher.alpn)
         self._handshake_s = self._loop.now - self.born_at
         self.pool.add(self)
         self._expect_answer(CHECK_S + ANSWER_S)
@@ -167,7 +171,8 @@ class CallingLane(Lane):
     def _receive_frame(self, kind: int, payload: bytes) -> None:
         if kind == frames.HELLO and not self.hello:
             self.hello = frames.parse_hello(payload)
-            self.pool.count_success()
+            self.destination = self.hello
+            self.pool.count_success(self.hello)
         elif kind == frames.RETIRE:
             self.retire()
         else:

@@ -235,9 +235,12 @@ class CallingStream(Stream[CallingFlow]):
 
     def lose_lane(self) -> None:
         """Continue without the lane, which has closed."""
+        lost = self.lane
         self.lane = None
         self.flow.detach()
-        if not self._get_hello():  # an unknown pod may have the first bytes
+        # A pod that refuses this proxy's certificate closes each lane before its HELLO.
+        is_refused = isinstance(lost, CallingLane) and not lost.hello and self.flow.turns > 1 and not self.flow.is_known
+        if is_refused or not self._get_hello():  # an unknown pod may have the first bytes
             self.give_up(Reason.CUT)
             return
         last = self._last_loss
@@ -316,7 +319,7 @@ class CallingStream(Stream[CallingFlow]):
             self._awaited = None
 
     def _get_hello(self) -> Hello | None:
-        return self._first_lane.hello if self._first_lane else None
+        return self._first_lane.destination if self._first_lane else None
 
     def _move(self) -> None:
         if not self._awaited and (hello := self._get_hello()):

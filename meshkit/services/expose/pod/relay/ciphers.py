@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, cast
 
 from meshkit.services.expose.pod.relay.byte_queues import ByteQueue
-from meshkit.services.expose.pod.relay.frames import ALPN, ProtocolError
+from meshkit.services.expose.pod.relay.frames import ALPN, ProtocolError, get_instance_alpn
 
 RECORD_BYTES = 16 << 10
 MAX_RECORD_BYTES = RECORD_BYTES + 261
@@ -27,7 +27,7 @@ class Cipher:
     def __init__(self, peer: str = "") -> None:
         self.peer = peer
         """The other side's SPIFFE ID, once it is verified."""
-        self.carries_frames = True
+        self.alpn = ALPN
         self.has_ended = False
         self.output = ByteQueue()
 
@@ -95,7 +95,7 @@ class Tls(Cipher):
         if len(names) != 1 or not names[0].isascii() or " " in names[0]:
             raise ProtocolError("the certificate has no SPIFFE ID")
         self.peer = names[0]
-        self.carries_frames = self._tls.selected_alpn_protocol() == ALPN
+        self.alpn = self._tls.selected_alpn_protocol() or ""
 
 
 class Credentials:
@@ -105,11 +105,11 @@ class Credentials:
         self._client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
-    def load(self, certificate_file: str, roots: str) -> None:
+    def load(self, certificate_file: str, roots: str, instance: bytes) -> None:
         """Use these for new connections."""
         self._client = _create_context(ssl.PROTOCOL_TLS_CLIENT, certificate_file, roots)
         self._server = _create_context(ssl.PROTOCOL_TLS_SERVER, certificate_file, roots)
-        self._server.set_alpn_protocols([ALPN])
+        self._server.set_alpn_protocols([get_instance_alpn(instance), ALPN])
         self._server.num_tickets = 0
 
     def dial(self, server_name: str, offers: list[str]) -> Tls:

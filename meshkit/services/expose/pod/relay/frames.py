@@ -88,6 +88,11 @@ class Hello(NamedTuple):
     instance: bytes
 
 
+def get_instance_alpn(instance: bytes) -> str:
+    """Return an ALPN name that only one relay selects. So a caller recognizes it a round trip before its HELLO."""
+    return f"{ALPN}/{instance.hex()}"
+
+
 class Request(NamedTuple):
     """The payload of OPEN. ``turn`` counts the stream's earlier lanes, and ``instance`` is that of the first one."""
 

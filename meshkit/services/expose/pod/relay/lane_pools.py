@@ -19,6 +19,7 @@ from meshkit.services.expose.pod.relay import event_loop, frames
 from meshkit.services.expose.pod.relay.calling_lanes import ANSWER_S, OVERLAP_S, CallingLane
 from meshkit.services.expose.pod.relay.ciphers import Cipher
 from meshkit.services.expose.pod.relay.event_loop import Timer
+from meshkit.services.expose.pod.relay.frames import Hello
 from meshkit.services.expose.pod.relay.lanes import PING_S
 from meshkit.services.expose.pod.relay.relay_contract import PeerSettings, get_identity
 from meshkit.services.expose.pod.relay.relay_state import RelayState
@@ -40,6 +41,9 @@ SPARE_RETRY_S = 5.0
 WARM_S = 3600.0
 SHORT_STREAM_S = 2.0
 """How long a pool keeps a spare lane after a stream, and how long it waits for its only lane before it dials one."""
+
+MAX_KNOWN = 8
+"""The relays that a handshake asks for. Each name adds 27 bytes."""
 
 MAX_SPARES = 8
 SWEEP_S = 60.0
@@ -76,6 +80,8 @@ class Pool:
         self.failures = 0
         """The rounds of failed dials since the last success."""
         self.patience_s = 0.0
+        self.known: dict[str, Hello] = {}
+        """The relays that have greeted last, by their ALPN names."""
         self.lanes: set[CallingLane] = set()
         self._serve = serve
         self._pod = pod
@@ -220,9 +226,14 @@ class Pool:
         """Note that an answer has arrived this long after it was due."""
         self.patience_s = max(self.patience_s, min(ANSWER_S + late_s, MAX_PATIENCE_S))
 
-    def count_success(self) -> None:
+    def count_success(self, hello: Hello) -> None:
         """Note that a serving relay has accepted a lane."""
         self.failures = 0
+        name = frames.get_instance_alpn(hello.instance)
+        self.known.pop(name, None)
+        self.known[name] = hello
+        if len(self.known) > MAX_KNOWN:
+            del self.known[next(iter(self.known))]
 
     def meet_old_release(self, lane: CallingLane) -> None:
         """Close a lane that has reached a proxy of 0.4.0, and let the new streams call without lanes."""
@@ -309,7 +320,7 @@ class Pool:
             self._serve(other_end)
         elif peer["addresses"]:
             host, port = random.choice(peer["addresses"])  # noqa: S311 - no secret
-            offers = [frames.ALPN, f"{POD_ALPN}{self._pod.hex()}"] if self._pod else [frames.ALPN]
+            offers = [frames.ALPN, f"{POD_ALPN}{self._pod.hex()}"] if self._pod else [frames.ALPN, *self.known]
             cipher = self.state.credentials.dial(peer["server_name"], offers)
             lane = CallingLane(self, event_loop.connect((host, port)), cipher, host)
         else:

@@ -137,7 +137,7 @@ class Relay:
             settings["roots"],
             settings["certificate_digest"],
         ):
-            self.state.credentials.load(relay_contract.CERTIFICATE_FILE, settings["roots"])
+            self.state.credentials.load(relay_contract.CERTIFICATE_FILE, settings["roots"], self._server.table.instance)
         self._settings = settings
         self._server.update(settings)
         self._mesh_port.update(settings)
