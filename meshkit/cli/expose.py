@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from meshkit.base.model.exposure import EVERYONE
-from meshkit.cli import completion, console
+from meshkit.cli import completion, console, mistakes
 from meshkit.cli.command_classes import App, DefaultGroup
 from meshkit.cli.federate import print_plan
 from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation, Output
@@ -130,6 +130,7 @@ def expose() -> None:
 
 @app.command()
 def create(
+    ctx: typer.Context,
     services: Annotated[
         list[str],
         typer.Argument(metavar="CLUSTER/NAMESPACE/SERVICE...", help="Service, once for each cluster that runs it."),
@@ -161,6 +162,7 @@ def create(
       meshkit expose eks/shop/backend --to aks --proxy-setting cpuLimit=1
     """
     given = asdict(options)
+    mistakes.check_empty_values(ctx, given)
     given |= {key: given[key] or None for key in ("allow_ranges", "survive_outage", "overflow_on")}
     name = given.pop("as_name")
     mesh = federation.mesh(yes=execution.yes, timeout=execution.timeout)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from meshkit.base.errors import UsageError
@@ -123,6 +123,16 @@ def check_clusters(ctx: Any) -> None:
         raise UsageError(f"{files[0]} is a file, but init prints to stdout", hint=f"omit the file's name: {corrected}")
     if files:
         check_file(ctx, arguments)
+
+
+def check_empty_values(ctx: Any, names: Collection[str]) -> None:
+    """Raise UsageError if one of these parameters got an empty value, as from a shell variable that is not set."""
+    for param in ctx.command.get_params(ctx):
+        if param.name not in names or ctx.get_parameter_source(param.name).name != "COMMANDLINE":
+            continue
+        value = ctx.params[param.name]
+        if "" in (value if param.multiple else [value]):
+            raise UsageError(f"{param.opts[0]}: the value is empty", hint="pass a value, or omit the option")
 
 
 def _format_command(ctx: Any, end: Sequence[str], replacement: Sequence[str]) -> str:

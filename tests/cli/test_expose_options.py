@@ -160,6 +160,19 @@ def test_bad_input_changes_nothing(run, world):
     assert world.state.identity() == before
 
 
+def test_empty_values_are_refused(run, meshkit, world):
+    run(EXPOSE)
+    before = world.state.identity()
+    single = ("--survive-outage", "--as", "--host", "--jwt-issuer", "--jwt-keys")
+    repeatable = ("--to", "--protocol", "--allow-namespace", "--allow-range", "--overflow-on", "--jwt-audience")
+    for option in (*single, *repeatable, "--proxy-setting"):
+        result = meshkit(*EXPOSE.split(), option, "")
+        assert (result.code, f"{option}: the value is empty" in result.err) == (2, True), option
+    for option in ("--from", "--to"):
+        assert meshkit("expose", "delete", "backend", option, "", "--yes").code == 2, option
+    assert world.state.identity() == before
+
+
 def test_options_without_second_cluster_get_note(run):
     said = run(f"expose eks/shop/backend --to aks/web {OPTIONS}").err
     assert "--overflow-on has no effect while only eks serves backend" in said
