@@ -29,6 +29,23 @@ def test_limit_is_named_and_its_fix_raises_it(shop, status, code, words, raised)
     assert raised.items() <= shop.read("aks", "web")["limits"].items()
 
 
+@pytest.mark.parametrize(
+    ("limit", "code"), [("to.api.8080.eks", "proxies_connection_limit"), (MEMORY, "proxies_memory_limit")]
+)
+def test_limit_explains_closed_connection(shop, limit, code):
+    shop.status = {"reached_limits": [limit]}
+    shop.answer(CLOSED, 200)
+    assert shop.trace(code=1) == ("broken", code)
+    assert "proxies_connection_closed" not in shop.others
+
+
+def test_limit_of_one_is_singular(shop):
+    shop.run("expose proxies aks/web --set connections=1 --yes")
+    shop.status = {"reached_limits": ["to.api.8080.eks"]}
+    shop.answer(CLOSED, 200)
+    assert "limit of 1 open request to" in " ".join(shop.run("trace aks/web eks/shop/api", 1).out.split())
+
+
 def test_silent_relays_explain_a_failed_request(shop):
     shop.status = {"unapplied": ["relay"]}
     shop.answer("source relay_unreachable", 503)

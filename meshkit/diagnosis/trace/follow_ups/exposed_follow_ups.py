@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.common.shared_evidence import list_manifests, list_
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Finding, fill_placeholders
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed.causes.import_causes import REPAIR_ZONE
-from meshkit.diagnosis.trace.exposed.causes.proxy_causes import LOGS
+from meshkit.diagnosis.trace.exposed.causes.proxy_causes import LOGS, REACHED_LIMITS
 from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
 from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import read_pods
 from meshkit.diagnosis.trace.exposed.exposed_diagnosis import diagnose_ports
@@ -312,15 +312,13 @@ def _quote_task(task: str, fix: str, subject: Subject) -> Conclusion | None:
     return Conclusion(f"the proxies report: {errors[0]}", fix) if errors else None
 
 
-LIMITS = frozenset({"proxies_connection_limit", "proxies_memory_limit"})
-
-
 def _explain_proxy_limits(subject: Subject) -> Conclusion | None:
     """Read the proxies again, because their agents notice a refusal only at their next reading of the counters."""
     path = subject.evidence.path
     sides = namespace_proxies.read_places(subject.context, (path.caller, path.server))
     current = replace(subject.evidence, source=sides[path.caller], destination=sides[path.server])
-    return next((Conclusion(each.text, each.fix) for each in find_causes(current) if each.code in LIMITS), None)
+    limits = (each for each in find_causes(current) if each.code in REACHED_LIMITS)
+    return next((Conclusion(each.text, each.fix) for each in limits), None)
 
 
 def _explain_gateway_limits(subject: Subject) -> Conclusion:

@@ -282,7 +282,7 @@ def _describe_group(bad: Requests, good: Requests, requests: Requests) -> str:
     if common := describe_common(bad):
         is_uniform = all(describe_common([each]) == common for each in bad)
         text += f" ({common})" if is_uniform else f" (typically {common})"
-    return f"{text}: {_describe_traits(bad, good)}"
+    return text if len(bad) == 1 else f"{text}: {_describe_traits(bad, good)}"
 
 
 def _describe_traits(bad: Requests, good: Requests) -> str:

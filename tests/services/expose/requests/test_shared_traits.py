@@ -128,7 +128,7 @@ LINES = {
     f"25 of 50 {FAILED} no single pod, node, path, caller, proxy or gateway stands out": (
         create(25, "failed", pod="x") + create(25, pod="x")
     ),
-    "1 of 1 connection was slow: too few to tell what they share": create(1, "slow", method="", path="", status=0),
+    "1 of 1 connection was slow": create(1, "slow", method="", path="", status=0),
 }
 
 

@@ -12,13 +12,14 @@ from datetime import datetime
 from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_condition, get_value
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.diagnosis.trace.engine.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod import status_page
 from meshkit.services.expose.pod.proxy_names import CLOSED, MEMORY, PROXY, RELAY_CONTAINER
 from meshkit.services.expose.proxy_namespaces import format_removal
 
 LIMITS = Causes[ExposedEvidence]("source sidecar")
+REACHED_LIMITS = frozenset({"proxies_connection_limit", "proxies_memory_limit"})
 
 
 @LIMITS.add(
@@ -34,9 +35,10 @@ def _detect_connection_limit(evidence: ExposedEvidence) -> Problems:
     for page in evidence.source.serving.values():
         limit = page["limits"].get("connections")
         if limit and (cluster in page["reached_limits"] or page["open"].get(cluster, 0) >= limit):
-            unit = "connections" if path.port.protocol == "tcp" else "requests"
+            unit = "connection" if path.port.protocol == "tcp" else "request"
+            plural = "" if limit == 1 else "s"
             yield Problem(
-                f"a proxy in {path.caller} has reached its limit of {limit} open {unit} to {path.address}",
+                f"a proxy in {path.caller} has reached its limit of {limit} open {unit}{plural} to {path.address}",
                 names={"place": str(path.caller), "value": str(2 * limit)},
             )
 
@@ -62,6 +64,10 @@ def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
                 )
 
 
+def _is_reached_limit(_: ExposedEvidence, _symptom: Finding, other: Finding) -> bool:
+    return other.code in REACHED_LIMITS and other.severity == "error"
+
+
 @LIMITS.add(
     "proxies_connection_closed",
     "a proxy or a gateway closes new connections to an exposed port",
@@ -69,6 +75,7 @@ def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
     evidence="a test connection ends, while a second one on the proxies' existing connection stays open",
     fix="find the proxy or gateway that is at a limit: meshkit check --deep",
     severity="suspected",
+    explained_by=_is_reached_limit,
 )
 def _detect_closed(evidence: ExposedEvidence) -> Problems:
     if evidence.error == CLOSED and not evidence.is_elsewhere:
