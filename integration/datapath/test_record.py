@@ -14,6 +14,7 @@ from datapath import records
 from datapath.http2_wire import Http2Server, head, open_session
 from datapath.mesh import Mesh, wait_for
 from datapath.records import CLIENT, DELAY_S, call, connect, read_record, wait_for_requests
+from datapath.relays import create_impatient_mesh, restart_relay
 from datapath.sockets import WAIT_S, reset
 from datapath.web_pods import HANG, run_pods
 from ports import reserve_port
@@ -155,6 +156,39 @@ def test_refused_connection_is_a_failure_of_the_application(mesh, protocol):
     assert call(mesh.expose(f"closed-{protocol}", protocol, eks=reserve_port())) == "failed"
     (found,) = wait_for_requests(mesh, f"closed-{protocol}", 1)
     assert describe(found) == ("failed", "application")
+
+
+def test_cut_response_is_not_called_invalid(mesh, application):
+    port = mesh.expose("cut", "http", eks=application.port)
+    assert call(port, "/cuts") == "failed"
+    wait_for_requests(mesh, "cut", 1)
+    with connect(port) as download:
+        download.sendall(b"GET /streams HTTP/1.1\r\nHost: a\r\n\r\n")
+        assert download.recv(1000).startswith(b"HTTP/1.1 200")
+        restart_relay(mesh.caller)
+        found = wait_for_requests(mesh, "cut", 2)
+    assert [each.reason for each in found] == ["the application's response broke off", "the response was cut"]
+
+
+def test_connection_of_a_killed_calling_relay_is_listed_once(tmp_path, application):
+    with create_impatient_mesh(tmp_path) as mesh:
+        port = mesh.expose("killed", "tcp", eks=application.port)
+        with connect(port) as connection:
+            connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            assert connection.recv(1000) == records.GOOD
+            restart_relay(mesh.caller)
+            (found,) = wait_for_requests(mesh, "killed", 1)
+        assert (found.outcome, found.stage, found.source, found.destination) == ("failed", "between", "aks", "eks")
+        assert call(port) == "ok"
+        wait_for_requests(mesh, "killed", 2)
+        called, served = (pod.read("/requests")["requests"] for pod in (mesh.caller, mesh.server()))
+        assert called[0]["id"] in [each["id"] for each in served]
+
+
+def test_log_has_no_warning_about_a_connection_limit(mesh, application):
+    assert call(mesh.expose("logged", "http", eks=application.port)) == "ok"
+    wait_for_requests(mesh, "logged", 1)  # the agent reads the warnings from the same pipe
+    assert "no configured limit" not in mesh.caller.read_log()
 
 
 def test_status_shows_a_client_that_affinity_keeps_with_a_hanging_pod(mesh):

@@ -163,6 +163,27 @@ def test_failed_request_names_state(run, fake):
     assert "no answer from backend:8080 (eks: no ready pods)" in run("expose eks/shop/backend --to aks/web", 1)
 
 
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (
+            (
+                "destination upstream_reset_before_response_started"
+                "{remote_connection_failure|delayed_connect_error:_Connection_refused}"
+            ),
+            "the application refused the connection",
+        ),
+        ("source relay_unreachable", "the proxy can't connect to the serving proxy"),
+        ("source connection_closed", "a proxy or a gateway closed the connection"),
+        ("source unknown_detail", "source unknown_detail"),
+        ("client timed out", "client timed out"),
+    ],
+)
+def test_failed_request_has_reason_in_plain_words(run, fake, error, reason):
+    fake.pages["/request"]["error"] = error
+    assert f"no answer from backend:8080 ({reason})" in run("expose eks/shop/backend --to aks/web", 1)
+
+
 @pytest.mark.usefixtures("fake")
 def test_missing_enforcement_is_reported(meshkit, world):
     series = {"source": "aks", "destination": "web", "service": "backend", "probe": "tcp"}

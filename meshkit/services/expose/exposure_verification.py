@@ -48,6 +48,7 @@ from meshkit.services.expose.isolation_outcomes import (
     read_policy,
 )
 from meshkit.services.expose.pod import proxy_names
+from meshkit.services.expose.pod.failure_reasons import describe_error
 from meshkit.services.expose.pod.proxy_names import DENIED, MESH_PORT, PROXY, READY, REFUSAL, UNREACHABLE
 from meshkit.services.expose.pod.proxy_names import UNKNOWN as NOT_EXPOSED
 from meshkit.services.expose.pod.proxy_view import Json
@@ -178,7 +179,7 @@ def _call(context: Context, place: Place, exposure: Exposure, port: ExposedPort,
             raise MeshkitError(f"{exposure.dns_name}:{port.port} {reason}", hint=hint, scope=str(place))
         states = proxy_status.get_states(exposure, {place: proxy_status.read_pods(context, place)})
         reason = (
-            answer["error"]
+            describe_error(answer["error"])
             if READY in states.values()
             else ", ".join(f"{name}: {state}" for name, state in states.items())
         )
@@ -207,9 +208,9 @@ def _find_final_failure(answer: Json) -> str:
     if error.startswith(REFUSAL):
         return f"refused the connection: {error.removeprefix(REFUSAL)}"
     if error.startswith("destination") and "protocol_error" in error:
-        return f"doesn't use the protocol of its exposure ({error})"
+        return f"doesn't use the protocol of its exposure ({describe_error(error)})"
     risk = RISKS.get(answer.get("greeting", ""))
-    return f"failed ({error}), and meshkit doesn't try again, because {risk}" if risk else ""
+    return f"failed ({describe_error(error)}), and meshkit doesn't try again, because {risk}" if risk else ""
 
 
 def _report_unready(context: Context, exposed: Sequence[Exposure], places: Sequence[Place]) -> None:

@@ -183,8 +183,8 @@ LOG_OPTIONS = (
 LISTENER_FORMAT = f"closed %BYTES_RECEIVED% %FILTER_CHAIN_NAME% {COMMON_FIELDS}\n"
 """The format of the line that ends each connection of a caller."""
 
-NOISE = "is marked as work-in-progress"
-"""A warning that Envoy repeats for each cluster and listener at each change."""
+NOISE = re.compile("is marked as work-in-progress|no configured limit to the number of allowed active downstream")
+"""The warning for each cluster and listener at each change, and one at each start. Memory limits the connections."""
 
 
 class Receiver(Protocol):
@@ -206,6 +206,6 @@ def follow(receiver: Receiver) -> Iterator[None]:
             elif line.startswith("closed 0 "):
                 _, _, chain, fields = line.split(maxsplit=3)
                 receiver.add_unused(chain.rpartition(".")[0], fields)
-            elif not line.startswith("closed ") and NOISE not in line:
+            elif not line.startswith("closed ") and not NOISE.search(line):
                 sys.stderr.write(f"envoy: {line}")
             yield

@@ -250,6 +250,7 @@ class PageServer(Server):
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.drained = threading.Event()
+        self._direct_tester = direct_tests.DirectTester(lambda: agent.state.get().view)
         public: dict[str, Handler] = {
             "/ready": self._get_ready,
             "/drained": self._wait_until_drained,
@@ -266,7 +267,7 @@ class PageServer(Server):
             record_format.PAGE: agent.recorder.create_page,
             "/request": self._send_request,
             status_page.HOPS_PAGE: self._test_hops,
-            direct_tests.PAGE: direct_tests.DirectTester(lambda: agent.state.get().view),
+            direct_tests.PAGE: self._test_directly,
         }
         super().__init__(("", AGENT_PORT), {path: partial(_call, each) for path, each in public.items()})
         self.local_pages = {path: partial(_call, each) for path, each in local.items()}
@@ -330,8 +331,15 @@ class PageServer(Server):
     def _send_request(self, query: Query) -> Page:
         for port in self.agent.state.get().applied.view.imports:
             if port["key"] == query.get("key"):
-                return create_json_page(send_request(port, query.get("path", "/")))
+                with self.agent.recorder.own_connections.expect(port["key"]):
+                    return create_json_page(send_request(port, query.get("path", "/")))
         return create_text_page("unknown port", HTTPStatus.NOT_FOUND)
+
+    def _test_directly(self, query: Query) -> Page:
+        if query.get("to") not in (direct_tests.IMPORT, direct_tests.ENTRANCES):
+            return self._direct_tester(query)
+        with self.agent.recorder.own_connections.expect(query.get("key", "")):
+            return self._direct_tester(query)
 
 
 def _count_traffic(snapshot: Snapshot, status: ProxyStatus) -> Json:

@@ -43,7 +43,7 @@ class Entry(NamedTuple):
     age_s: float = 0.0
     weight: float = 1.0
     id: str = ""
-    """The same text in both proxies. TCP has no place for one."""
+    """The same text in both proxies. Proxies of 0.4.0 have none for TCP."""
     datacenter: str = ""
     """The datacenter of the other proxy."""
     downstream: str = ""

@@ -31,10 +31,11 @@ from meshkit.base.pod.pod_server import Page
 from meshkit.services.expose.pod import envoy_lines
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.envoy_lines import RequestLine
+from meshkit.services.expose.pod.failure_reasons import NEXT_HOP, NEXT_STAGE, OWN_STAGE, RELAY_FAILURES, find_verdict
+from meshkit.services.expose.pod.own_connections import OwnConnections
 from meshkit.services.expose.pod.proxy_names import RELAY_FAILURE
 from meshkit.services.expose.pod.recent_outcomes import Result, Results
 from meshkit.services.expose.pod.record_format import Entry, Levels, Sampler, Side, Stage, Verdict, get_weight
-from meshkit.services.expose.pod.relay.frames import Reason
 from meshkit.services.expose.pod.relay.relay_contract import Ending
 
 MIN_SAMPLES = 5
@@ -158,42 +159,6 @@ def _find(known: OrderedDict[int, Baseline], name: int, now: float) -> Baseline:
     return found
 
 
-OWN_STAGE: dict[Side, Stage] = {"calling": "calling proxy", "serving": "serving proxy"}
-NEXT_STAGE: dict[Side, Stage] = {"calling": "between", "serving": "application"}
-NEXT_HOP = {"calling": "the serving proxy", "serving": "the application"}
-
-# The reasons by a part of Envoy's response code details. The first match counts.
-OWN_FAILURES = {
-    "overflow": "the proxy reached its connection limit",
-    "overload": "the proxy reached its memory limit",
-    "rbac_access_denied": "the caller's namespace may not call this port",
-    "_not_found": "the proxy has no route for this port",
-}
-NEXT_FAILURES = {
-    "no_healthy_upstream": "{} has no ready endpoint",
-    "Connection_refused": "{} refused the connection",
-    "connection_timeout": "the connection to {} timed out",
-    "connection_failure": "the proxy can't connect to {}",
-    "protocol_error": "{} sent an invalid response",
-    "upstream_reset_after": "the connection to {} ended during the response",
-    "upstream_reset": "the connection to {} ended before the response",
-}
-RELAY_FAILURES: dict[str, tuple[Stage, str]] = {
-    Reason.CUT: ("between", "the connection was cut"),
-    Reason.STOPPED: ("between", "a proxy ended during the connection"),
-    Reason.UNREACHABLE: ("between", "the proxy can't connect to the serving proxy"),
-    Reason.DENIED: ("serving proxy", OWN_FAILURES["rbac_access_denied"]),
-    Reason.UNKNOWN_PORT: ("serving proxy", OWN_FAILURES["_not_found"]),
-    Reason.BUSY: ("serving proxy", "the proxy reached its memory limit, or its Envoy is down"),
-    Reason.NO_PODS: ("application", "the application has no ready endpoint"),
-    Reason.REFUSED: ("application", "the application refused the connection"),
-    Reason.TIMEOUT: ("application", "the connection to the application timed out"),
-    Reason.DRAINED: ("calling proxy", "all clusters are drained"),
-    Reason.CONNECTION_LIMIT: ("calling proxy", OWN_FAILURES["overflow"]),
-    Reason.MEMORY_LIMIT: ("calling proxy", OWN_FAILURES["overload"]),
-}
-"""The stage and the text for each reason of the relay. Both proxies learn the same reason."""
-
 HANDSHAKE_ROUND_TRIPS = 2
 NO_RESPONSE = "no response until the caller gave up"
 
@@ -238,18 +203,8 @@ def _find_failure(line: RequestLine) -> Verdict | None:
 
 def _explain(side: Side, details: str, status: int) -> Verdict:
     """Return the verdict on a response that a proxy has created or cut."""
-    if details.startswith("jwt_authn"):
-        return Verdict("failed", "caller", "the request has no valid JWT")
-    if details.startswith(RELAY_FAILURE) and (failure := RELAY_FAILURES.get(details.removeprefix(RELAY_FAILURE))):
-        return Verdict("failed", *failure)
-    for part, reason in OWN_FAILURES.items():
-        if part in details:
-            return Verdict("failed", OWN_STAGE[side], reason)
-    for part, reason in NEXT_FAILURES.items():
-        if part in details:
-            # A serving proxy can only pass a cut response on by cutting it too.
-            is_unclear = side == "calling" and details.startswith("upstream_reset_after")
-            return Verdict("failed", "" if is_unclear else NEXT_STAGE[side], reason.format(NEXT_HOP[side]))
+    if known := find_verdict(side, details):
+        return known
     if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_IMPLEMENTED):
         return Verdict("failed", "caller", "the request is malformed or not supported")
     is_drained = details == "direct_response" and status != HTTPStatus.NOT_FOUND
@@ -390,6 +345,9 @@ class Store:
 ANSWERED_CONNECTIONS = 10
 """A TCP port is expected to answer once this many connections in a row have got an answer, and ended normally."""
 
+ID_DIGITS = 16
+"""The start of a stream's ID is enough to join its entries, and not enough to resume the stream."""
+
 PART_ENTRIES = 200
 
 
@@ -397,6 +355,7 @@ class Recorder:
     """The record of one proxy. It changes too often for snapshots, so it has its own lock."""
 
     def __init__(self, state: SharedState) -> None:
+        self.own_connections = OwnConnections()
         self._state = state
         self._lock = threading.Lock()
         self._store = Store()
@@ -422,13 +381,14 @@ class Recorder:
             at=ending.at,
             duration_s=ending.duration_s,
             kind="connection",
+            id=ending.stream_id[:ID_DIGITS],
             datacenter=ending.datacenter,
             downstream=ending.downstream,
             upstream=ending.upstream,
             request_bytes=ending.request_bytes,
             response_bytes=ending.response_bytes,
         )
-        if self._is_own(entry):
+        if self._is_own(entry) or self.own_connections.take(entry):
             return
         with self._lock:
             expects_answer = self._answered[key, side] >= ANSWERED_CONNECTIONS

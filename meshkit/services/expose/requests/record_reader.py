@@ -4,9 +4,11 @@ Each request has an entry in its calling proxy and one in its serving proxy. The
 the calling proxies first, so that the serving ones have logged at least the same requests. Its texts come from callers,
 so the reader escapes them again.
 
-HTTP entries are joined by their ID, and TCP connections by their values and times. Together, both entries show the
-stage at which a request failed or waited. Finally, addresses become the names of pods and nodes, where the user may
-list the pods.
+Entries are joined by their ID. The TCP connections of a proxy of 0.4.0 have none, and are joined by their values and
+times. Together, both entries show the stage at which a request failed or waited. A calling relay or pod that ends
+leaves no entries for the connections that it cuts, so these appear with only their serving entries.
+
+Finally, addresses become the names of pods and nodes, where the user may list the pods.
 """
 
 from __future__ import annotations
@@ -188,11 +190,16 @@ class Seen(NamedTuple):
 class ServedEntries:
     """The entries of the serving proxies that have no calling entry yet."""
 
-    def __init__(self, pages: Sequence[ProxyPage]) -> None:
+    def __init__(self, pages: Sequence[ProxyPage], called_ids: Collection[str]) -> None:
         self._groups = defaultdict[tuple[object, ...], list[Seen]](list)
+        self._connections: dict[str, Seen] = {}
+        """The connections whose ID a calling entry has too."""
         found = (Seen(page, entry) for page in pages for entry in page.entries if entry.kind != "unused")
         for each in sorted(found, key=lambda each: each.began):
-            self._groups[_identify(each.entry, each.entry.datacenter, each.page.datacenter)].append(each)
+            if each.entry.kind == "connection" and each.entry.id in called_ids:
+                self._connections[each.entry.id] = each
+            else:
+                self._groups[_identify(each.entry, each.entry.datacenter, each.page.datacenter)].append(each)
 
     def take(self, calling: Seen) -> Seen | None:
         """Remove and return the other side of an entry."""
@@ -204,16 +211,20 @@ class ServedEntries:
             if not entry.datacenter:
                 attempts = [each for each in attempts if not _was_repeated(each.entry, entry)]
             return max(attempts, key=lambda each: (each.entry.status == entry.status, each.entry.at), default=None)
+        if entry.id in self._connections:
+            return self._connections.pop(entry.id)
         group = self._groups[name]
         first = bisect_left(group, calling.began - MATCH_S, key=lambda each: each.began)
         last = bisect_left(group, calling.began + MATCH_S, key=lambda each: each.began)
-        best = min(range(first, last), key=lambda index: _get_distance(entry, group[index].entry), default=None)
+        candidates = (index for index in range(first, last) if not (entry.id and group[index].entry.id))
+        best = min(candidates, key=lambda index: _get_distance(entry, group[index].entry), default=None)
         return None if best is None else group.pop(best)
 
     def list_rest(self) -> Iterator[Seen]:
         """Yield the remaining connections, and the last attempt of each remaining request."""
         for group in filter(None, self._groups.values()):
-            yield from group[-1:] if group[0].entry.id else group
+            has_attempts = group[0].entry.kind == "request" and group[0].entry.id
+            yield from group[-1:] if has_attempts else group
 
 
 def join(
@@ -223,10 +234,11 @@ def join(
 
     ``unread`` has the datacenter and the port of each proxy that couldn't be read.
     """
-    served = ServedEntries(serving)
+    entries = [Seen(page, entry) for page in calling for entry in page.entries]
+    served = ServedEntries(serving, {each.entry.id for each in entries if each.entry.id})
+    sampled_until = _find_sampled_failures(entries)
     requests = []
     unused = []
-    entries = (Seen(page, entry) for page in calling for entry in page.entries)
     for each in sorted(entries, key=lambda each: (each.entry.outcome == OK, each.entry.at)):
         if each.entry.kind == "unused":
             unused.append(_describe_calling(each))
@@ -237,11 +249,31 @@ def join(
         else:
             requests.append(_describe_calling(each))
     for each in served.list_rest():
-        if (each.entry.datacenter, each.entry.key) in unread:
+        if (each.entry.datacenter, each.entry.key) in unread or _is_unreported_cut(each, sampled_until):
             # To a serving proxy, a broken link looks like a caller that leaves.
             alone = each.entry._replace(stage="") if each.entry.stage == CALLER else each.entry
             requests.append(_add_serving(replace(_describe(alone), source=alone.datacenter), each))
     return Record(_sort_settled(requests), unused_connections=_sort_settled(unused))
+
+
+def _find_sampled_failures(calling: Iterable[Seen]) -> dict[tuple[str, str], float]:
+    """Return the time until which weighted failures stand for dropped ones, by calling datacenter and port."""
+    found: dict[tuple[str, str], float] = {}
+    for page, entry in calling:
+        if entry.outcome == FAILED and entry.weight > 1:
+            name = (page.datacenter, entry.key)
+            found[name] = max(found.get(name, -math.inf), page.read_at - page.complete_s)
+    return found
+
+
+def _is_unreported_cut(serving: Seen, sampled_until: Mapping[tuple[str, str], float]) -> bool:
+    """Return whether an entry without a calling one is a cut connection that no calling entry stands for.
+
+    Other failures may be meshkit's own tests, which only the calling proxy recognizes.
+    """
+    page, entry = serving
+    is_cut = (entry.kind, entry.outcome, entry.stage) == ("connection", FAILED, BETWEEN)
+    return is_cut and page.read_at - entry.age_s > sampled_until.get((entry.datacenter, entry.key), -math.inf)
 
 
 def _identify(entry: Entry, source: str, destination: str) -> tuple[object, ...]:
@@ -263,7 +295,7 @@ def _get_distance(called: Entry, served: Entry) -> tuple[bool, float]:
 def _is_lost_between(calling: Seen, serving: Sequence[ProxyPage], unread: Collection[tuple[str, str]]) -> bool:
     """Return whether a serving proxy would have an entry if the application had caused the failure or the delay."""
     entry = calling.entry
-    if entry.stage or entry.outcome == OK or not entry.id:
+    if entry.stage or entry.outcome == OK or not entry.id or entry.kind != "request":
         return False
     if (
         entry.outcome == recorded_requests.SLOW and entry.delay_s < 2 * SLOW_RESPONSE_S

@@ -3,10 +3,11 @@
 import random
 import re
 import tracemalloc
+from pathlib import Path
 
 import pytest
 
-from meshkit.services.expose.pod import connection_log, envoy_telemetry, request_recorder
+from meshkit.services.expose.pod import connection_log, envoy_telemetry, failure_reasons
 from meshkit.services.expose.pod.record_format import CALM_READINGS, SAMPLED_IDS, Entry, Sampler, Sampling, get_weight
 from meshkit.services.expose.pod.relay.frames import Reason
 from meshkit.services.expose.pod.request_recorder import LEARNING_S, MAX_AGE_S, MAX_ENTRIES, Baselines, Store
@@ -56,7 +57,27 @@ def test_sampling_starts_with_the_busy_port_and_ends_after_the_load():
 
 
 def test_each_failure_of_the_relay_has_a_stage_and_a_flag():
-    assert request_recorder.RELAY_FAILURES.keys() == connection_log.FLAGS.keys() == set(Reason) - {Reason.RESET}
+    assert failure_reasons.RELAY_FAILURES.keys() == connection_log.FLAGS.keys() == set(Reason) - {Reason.RESET}
+
+
+def test_reference_lists_each_reason_with_its_flag():
+    reference = (Path(__file__).parents[4] / "docs/reference/request-record.md").read_text()
+    listed = dict(re.findall(r"^\| `(\w+)` \| `([-A-Z]+)` \|", reference, re.MULTILINE))
+    assert listed == connection_log.FLAGS | {Reason.RESET: "-"}
+
+
+@pytest.mark.parametrize(
+    ("side", "when", "stage", "reason"),
+    [
+        ("calling", "after", "", "the response was cut"),
+        ("calling", "before", "", "the response was cut"),
+        ("serving", "after", "application", "the application's response broke off"),
+        ("serving", "before", "application", "the application sent an invalid response"),
+    ],
+)
+def test_protocol_error_is_an_invalid_response_only_in_the_headers_of_the_application(side, when, stage, reason):
+    details = f"upstream_reset_{when}_response_started{{protocol_error}}"
+    assert failure_reasons.find_verdict(side, details) == ("failed", stage, reason)
 
 
 def learn(baselines, path, wait_s, now=0):

@@ -79,3 +79,62 @@ def test_released_or_damaged_proxy_is_unavailable(read, calling):
     record = read(calling, create_page(SERVED))
     assert {name.rpartition("/")[0] for name in record.unavailable} == {"aks/web"}
     assert [(each.caller, each.pod) for each in record.requests] == [("", "backend-7")]
+
+
+CUT = {"key": "backend.8080", "kind": "connection", "id": "a", "at": 100, "age_s": 5, "duration_s": 3}
+CUT |= {"outcome": "failed", "stage": "between", "reason": "the connection was cut"}
+CALLED_CUT = CUT | {"side": "calling", "datacenter": "eks", "downstream": "10.0.0.1", "response_bytes": 10}
+SERVED_CUT = CUT | {"side": "serving", "datacenter": "aks", "upstream": "10.0.0.9", "response_bytes": 99}
+OLDER_CUT = CALLED_CUT | {"id": "b", "age_s": 30}
+JOINED = ("10.0.0.1", "10.0.0.9")
+ONLY_CALLED = ("10.0.0.1", "")
+ONLY_SERVED = ("", "10.0.0.9")
+
+
+def join(calling, serving):
+    """Return the requests in the pages of one calling and one serving proxy."""
+
+    def parse(page, datacenter):
+        return [record_reader.parse_page(json.loads(page[1]), datacenter=datacenter, pod="proxy", read_at=1000)]
+
+    if calling == MISSING:
+        return record_reader.join([], parse(serving, "eks"), unread={("aks", CUT["key"])}).requests
+    return record_reader.join(parse(calling, "aks"), parse(serving, "eks")).requests
+
+
+@pytest.mark.parametrize(
+    ("calling", "serving", "listed"),
+    [
+        pytest.param(create_page(), [SERVED_CUT, SERVED_CUT | {"id": "b"}], [ONLY_SERVED] * 2, id="killed relay"),
+        pytest.param(create_page(complete_s=1), [SERVED_CUT], [ONLY_SERVED], id="replaced pod"),
+        pytest.param(MISSING, [SERVED_CUT, SERVED_CUT | {"id": "b"}], [ONLY_SERVED] * 2, id="unavailable pod"),
+        pytest.param(create_page(CALLED_CUT), [SERVED_CUT], [JOINED], id="bytes lost between the proxies"),
+        pytest.param(
+            create_page(CALLED_CUT),
+            [SERVED_CUT | {"id": "b", "response_bytes": 10}],
+            [ONLY_CALLED, ONLY_SERVED],
+            id="similar connections",
+        ),
+        pytest.param(
+            create_page(CALLED_CUT | {"id": ""}), [SERVED_CUT | {"response_bytes": 10}], [JOINED], id="old caller"
+        ),
+        pytest.param(
+            create_page(CALLED_CUT), [SERVED_CUT | {"id": "", "response_bytes": 10}], [JOINED], id="old server"
+        ),
+        pytest.param(create_page(OLDER_CUT | {"weight": 2}, complete_s=1), [SERVED_CUT], [ONLY_CALLED], id="sample"),
+        pytest.param(
+            create_page(OLDER_CUT | {"weight": 2}, complete_s=20),
+            [SERVED_CUT],
+            [ONLY_CALLED, ONLY_SERVED],
+            id="earlier sample",
+        ),
+        pytest.param(create_page(), [SERVED_CUT | {"stage": "application"}], [], id="refused test"),
+    ],
+)
+def test_each_cut_connection_counts_once(calling, serving, listed):
+    assert [(each.caller, each.pod) for each in join(calling, create_page(*serving))] == listed
+
+
+def test_connection_without_serving_entry_gets_no_stage():
+    (found,) = join(create_page(CALLED_CUT | {"outcome": "abandoned", "stage": ""}), create_page())
+    assert found.stage == ""

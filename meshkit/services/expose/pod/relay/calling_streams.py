@@ -287,6 +287,7 @@ class CallingStream(Stream[CallingFlow]):
             reason=self._describe_reason(),
             was_open=flow.is_open,
             is_ended_by_caller=self._is_first_to_end is True,
+            stream_id=flow.request.stream_id.hex(),
         )
 
     def _route(self, datacenter: str) -> None:

@@ -183,3 +183,4 @@ class Ending(NamedTuple):
     reason: str
     was_open: bool
     is_ended_by_caller: bool
+    stream_id: str = ""

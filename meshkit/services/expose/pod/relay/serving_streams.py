@@ -161,6 +161,7 @@ class ServingStream(Stream[ServingFlow]):
             reason=self._describe_reason(),
             was_open=self.flow.is_open,
             is_ended_by_caller=self._is_first_to_end is False,
+            stream_id=self.request.stream_id.hex(),
         )
 
     def _start(self) -> None:
