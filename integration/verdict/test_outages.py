@@ -34,6 +34,7 @@ NOT_IN_LAB = {
     "proxies_cannot_renew": "integration/unattended/test_lost_primary.py stops the primary",
     "export_conflict": "it needs ServiceExports, and tests/cli/test_hidden_faults.py runs their controller",
     "proxies_handshakes_failing": "it needs several gateways",
+    "proxies_connection_closed": "it needs a gateway at its limit, because a proxy names its own",
     "gateway_lacks_route": "a race within Consul causes it",
 }
 
@@ -184,6 +185,10 @@ def test_each_cause_has_a_breakage():
     tested = {code for each in breakages for code in (each.code, each.traced)}
     tested |= {"members_outdated", "caller_not_exposed", "traffic_elsewhere"}
     tested |= {"exposure_slow", "jwt_rejected", "path_continues"}  # in test_traces.py
-    tested |= {"application_pod_avoided", "exposure_namespace_deleted"}  # in test_hidden_faults.py
+    tested |= {
+        "application_pod_avoided",
+        "exposure_namespace_deleted",
+        "proxies_relay_silent",
+    }  # in test_hidden_faults.py
     tested |= PARTIAL_FAULTS.keys()
     assert {cause.code for cause in EXPOSURE_CAUSES} - tested == NOT_IN_LAB.keys()

@@ -5,7 +5,7 @@ import os
 import signal
 
 from expose.apps import CALLING, SERVING
-from tracing.processes import envoy_of
+from tracing.processes import envoy_of, program_at
 from verdict.breaking.base import (
     ABSENT,
     DEPLOYMENT,
@@ -24,6 +24,15 @@ from verdict.breaking.base import (
 from verdict.shop import PORTS, create_service
 
 OUTAGES = {}
+
+
+def end_lanes(shop):
+    """Restart the serving relays. A fault that stops only new connections leaves their lanes working."""
+    for pod in list_proxies(shop, shop.far, SERVING):
+        pid = program_at(" relay ", pod["status"]["podIP"])
+        assert pid, "the pod has no relay"
+        os.kill(pid, signal.SIGKILL)
+
 
 # The name that callers use
 
@@ -91,6 +100,7 @@ def serving_proxies_scaled_to_zero(shop):
 @add(OUTAGES, "proxies_missing", call="redis", is_repaired=True)
 def service_of_serving_proxies_deleted(shop):
     shop.kubectl(shop.far, SERVING, "delete", f"service/{PROXY}")
+    end_lanes(shop)
     yield
 
 
@@ -125,7 +135,7 @@ def proxies_lack_import(shop):
         yield
 
 
-@add(OUTAGES, "proxies_connection_limit", call="redis", traced="proxies_connection_closed")
+@add(OUTAGES, "proxies_connection_limit", call="redis")
 def connection_limit_reached(shop):
     with with_config(shop, shop.near, CALLING, lambda config: config["limits"].update(connections=1)):
         hold = "while [ -e /tmp/hold ]; do redis-cli -h redis blpop nothing 0; sleep 1; done"
@@ -172,6 +182,7 @@ def proxies_deregistered(shop):
     shop.patch(shop.far, SERVING, f"secret/{PROXY}", {"data": {"token": base64.b64encode(b"none").decode()}})
     with shop.connect() as context:
         context.consul(shop.far).deregister_node(get_identities(shop)[1])
+    end_lanes(shop)
     yield
 
 
