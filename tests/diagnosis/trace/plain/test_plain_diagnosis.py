@@ -148,6 +148,13 @@ def test_broken_response_with_status_200_is_blamed_on_application(error, code, w
     assert (found.verdict, found.first_broken, found.cause.code) == (verdict, "application", code)
 
 
+@pytest.mark.parametrize(("labels", "code"), [({}, None), ({"meshkit.dev/proxy": "true"}, "response_aborted")])
+def test_reset_comes_from_the_pod_only_if_that_is_the_proxy_of_an_exposure(labels, code):
+    pod = POD | {"metadata": POD["metadata"] | {"labels": labels}}
+    found = judge(*[Attempt(ENDPOINT.address, "response", RESET)] * 4, first=Leg(replace(BACKEND, pods=[pod])))
+    assert (found.cause and found.cause.code) == code
+
+
 def test_slow_tls_handshake_degrades():
     assert judge(*[replace(GOOD, connect_s=0.1, tls_s=2, response_s=0.1)] * 3).cause.code == "response_slow"
     assert judge(*[replace(GOOD, connect_s=0.39, tls_s=1.1, response_s=0.5)] * 3).verdict == "healthy"

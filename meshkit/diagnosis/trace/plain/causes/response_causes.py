@@ -37,6 +37,7 @@ from meshkit.diagnosis.trace.plain.pod.trace_messages import (
     Attempt,
 )
 from meshkit.diagnosis.trace.plain.request_headers import has_credentials
+from meshkit.services.expose.pod.proxy_names import PROXY_LABEL
 
 ERRORS = Causes[PlainEvidence]("application")
 LOGS = "{kubectl} logs {pod} --all-containers --tail 50"
@@ -159,9 +160,16 @@ def _detect_response_missing(e: PlainEvidence) -> Problems:
 )
 def _detect_response_aborted(e: PlainEvidence) -> Problems:
     if (failure := e.failure) and failure.error in (CLOSED, RESET) and failure.stage in ("response", "body"):
-        is_direct = e.backend and not e.backend.is_external and not e.has_proxy and failure.error == CLOSED
+        is_from_pod = failure.error == CLOSED or _leads_to_exposure(e)  # otherwise, the network may have reset it
+        is_direct = e.backend and not e.backend.is_external and not e.has_proxy and is_from_pod
         if is_direct or any(each.error == CLOSED for each in e.inside.values()):
             yield _suggest_scheme(e) or _detect_in_application(e, e.describe_failures())
+
+
+def _leads_to_exposure(e: PlainEvidence) -> bool:
+    """Return whether the Service's pods are meshkit's proxies, which pass each failure on as a reset."""
+    pods = e.backend.pods if e.backend else None
+    return any(PROXY_LABEL in (get_value(pod, "metadata.labels") or {}) for pod in pods or ())
 
 
 def _suggest_scheme(e: PlainEvidence) -> Problem | None:
