@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 from datapath.mesh import Authority, Mesh, wait_for
-from datapath.relays import list_sockets
+from datapath.relays import create_changed_mesh, list_sockets
 from datapath.sockets import WAIT_S, Balancer, Server, assert_open, describe, receive
 from datapath.web_pods import get, run_pods
 
@@ -56,7 +56,8 @@ def test_stream_survives_new_roots_and_ends_with_its_certificate(tmp_path):
 
 @pytest.mark.long
 def test_limit_of_3000_connections_holds_across_a_lost_gateway(tmp_path):
-    with Mesh(tmp_path) as mesh, Server() as server:
+    """The new handshakes take longer than a single stream would wait."""
+    with create_changed_mesh(tmp_path, streams={"RESUME_S": 10}) as mesh, Server() as server:
         port = mesh.expose("db", "tcp", eks=server.port)
         pairs = [server.open_pair(port) for _ in range(3000)]
         with pytest.raises(ConnectionResetError):

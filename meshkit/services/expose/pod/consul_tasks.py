@@ -194,7 +194,7 @@ class ConsulReader:
                 self._refusal = str(error)
                 self._refused_until = time.monotonic() + REFUSAL_S
             raise
-        leaf = {key: found[key] for key in LEAF_KEYS}
+        leaf: Leaf = {key: found[key] for key in LEAF_KEYS}
         # The old and the new key may have signed within the same second, so the times can't decide between them.
         if _is_outdated(leaf, self._active_root) or not _is_outdated(self._leaf, self._active_root):
             leaf = choose_leaf(self._leaf, leaf)

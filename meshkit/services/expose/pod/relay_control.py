@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import socket
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -30,6 +31,10 @@ RELAY = "relay"
 """The relay's name among the versions of Envoy's files."""
 
 REQUEST_S = 3.0
+SILENT = "the relay doesn't respond"
+SILENT_S = 2 * REQUEST_S
+"""After a timeout, only the agent's regular test waits for the relay. It ends within this time."""
+
 DIAL_S = 5.0
 """The time for a handshake with a peer, unless a node is lost."""
 
@@ -140,29 +145,48 @@ def _replace(name: str, text: str) -> None:
     new.replace(name)
 
 
-def read_status(request: str = relay_contract.STATUS) -> Status:
-    """Return the relay's state. Raise RequestError if it doesn't respond."""
-    return cast("Status", _request(request))
-
-
-class CounterCache:
-    """The relay's last counters. Zeros from a busy relay would look like a restart."""
+class Client:
+    """Sends requests to the relay. Each page of the agent needs several, so a silent relay must not delay each one."""
 
     def __init__(self) -> None:
-        self._last = NO_COUNTERS
+        self._silent_until = 0.0
+        self._counters = NO_COUNTERS
 
-    def __call__(self) -> Counters:
-        """Return the current counters, the last ones if the relay is silent, or none if it has ended."""
+    def read_status(self, request: str = relay_contract.STATUS) -> Status:
+        """Return the relay's state. Raise RequestError if it doesn't respond."""
+        return cast("Status", self._request(request))
+
+    def read_counters(self) -> Counters:
+        """Return the current counters, or none if the relay has ended. Zeros from a silent one would mean a restart."""
         try:
-            self._last = _request(relay_contract.COUNTERS)
-        except RequestError as error:
-            if not isinstance(error.__cause__, TimeoutError | BlockingIOError):
-                self._last = NO_COUNTERS
-        return self._last
+            self._counters = self._request(relay_contract.COUNTERS)
+        except RequestError:
+            if time.monotonic() >= self._silent_until:
+                self._counters = NO_COUNTERS
+        return self._counters
+
+    def _request(self, request: str) -> Any:
+        if request in (relay_contract.STATUS, relay_contract.COUNTERS) and time.monotonic() < self._silent_until:
+            raise RequestError(SILENT)
+        try:
+            with socket.socket(socket.AF_UNIX) as connection:
+                connection.settimeout(REQUEST_S)
+                connection.connect(relay_contract.CONTROL_SOCKET)
+                connection.sendall(request.encode())
+                with connection.makefile("rb") as answer:
+                    found = json.load(answer)
+        except (OSError, ValueError) as error:
+            is_silent = isinstance(error, TimeoutError | BlockingIOError)
+            self._silent_until = time.monotonic() + SILENT_S if is_silent else 0.0
+            raise RequestError(SILENT) from error
+        self._silent_until = 0.0
+        return found
 
 
 NO_COUNTERS = Counters(uptime_s=0, tallies={}, events={})
-read_counters = CounterCache()
+_CLIENT = Client()
+read_status = _CLIENT.read_status
+read_counters = _CLIENT.read_counters
 
 
 def find_unapplied(versions: Mapping[str, str]) -> list[str]:
@@ -180,15 +204,3 @@ def follow_endings() -> Iterator[list[Ending]]:
         connection.sendall(relay_contract.ENDINGS.encode())
         with connection.makefile("rb") as lines:
             yield from (list(map(Ending._make, json.loads(line))) for line in lines if line.endswith(b"\n"))
-
-
-def _request(request: str) -> Any:
-    try:
-        with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(REQUEST_S)
-            connection.connect(relay_contract.CONTROL_SOCKET)
-            connection.sendall(request.encode())
-            with connection.makefile("rb") as answer:
-                return json.load(answer)
-    except (OSError, ValueError) as error:
-        raise RequestError("the relay doesn't respond") from error

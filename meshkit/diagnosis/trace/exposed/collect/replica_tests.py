@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
+from meshkit.base.model.thresholds import is_lossy
 from meshkit.base.pod import keeper_addresses
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_all
@@ -29,6 +30,7 @@ from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import status_page
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.status_page import CALLING, SERVING, Series
+from meshkit.services.expose.requests.recorded_requests import BETWEEN, SLOW
 
 ENTRIES = {
     CALLING: {
@@ -100,7 +102,10 @@ def _plan_second_round(evidence: ExposedEvidence, first: connection_legs.Legs) -
         return DEAD
     if any(each.bad for each in crossing) or any(map(connection_legs.has_many_faults, ends)):
         return DOUBTFUL
-    is_unexplained = evidence.are_callers_failing and not any(each.bad for each in first)
+    # The relays repeat what a reset between them has interrupted, so such a fault makes requests only slow.
+    delayed = sum(each.weight for each in evidence.recent_requests if (each.outcome, each.stage) == (SLOW, BETWEEN))
+    has_symptom = evidence.are_callers_failing or is_lossy(round(delayed), evidence.request_count)
+    is_unexplained = has_symptom and not any(each.bad for each in first)
     return DOUBTFUL if crossing and is_unexplained else Crossing()
 
 

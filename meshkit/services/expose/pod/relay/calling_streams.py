@@ -322,6 +322,9 @@ class CallingStream(Stream[CallingFlow]):
     def _get_hello(self) -> Hello | None:
         return self._first_lane.destination if self._first_lane else None
 
+    def _get_last_move(self) -> float:
+        return self._awaited.succeeded_at if self._awaited else -math.inf
+
     def _move(self) -> None:
         if not self._awaited and (hello := self._get_hello()):
             self._wait(self._caller.pools[self.identity].get_pod_pool(hello.pod))

@@ -10,6 +10,7 @@ A stream that must move gets its lane from a pool for its pod. That pool names t
 
 from __future__ import annotations
 
+import math
 import random
 import socket
 from collections.abc import Callable, Iterator
@@ -79,6 +80,7 @@ class Pool:
         self.peer = peer
         self.failures = 0
         """The rounds of failed dials since the last success."""
+        self.succeeded_at = -math.inf
         self.patience_s = 0.0
         self.known: dict[str, Hello] = {}
         """The relays that have greeted last, by their ALPN names."""
@@ -229,6 +231,7 @@ class Pool:
     def count_success(self, hello: Hello) -> None:
         """Note that a serving relay has accepted a lane."""
         self.failures = 0
+        self.succeeded_at = self.state.loop.now
         name = frames.get_instance_alpn(hello.instance)
         self.known.pop(name, None)
         self.known[name] = hello

@@ -7,6 +7,7 @@ to Envoy, without a permit, so that its client gets status 403.
 from __future__ import annotations
 
 import errno
+import math
 import os
 import socket
 
@@ -46,6 +47,8 @@ class Server:
         self.streams: set[ServingStream] = set()
         """The table's streams, and the finished ones whose applications still get their last bytes."""
         self.targets: dict[str, Targets] = {}
+        self.moved_at: dict[str, float] = {}
+        """When each admitted identity has last resumed a stream."""
         self._callers: dict[str, frozenset[str]] = {}
         self._intentions: list[tuple[str, str]] = []
 
@@ -116,6 +119,8 @@ class ServingStream(Stream[ServingFlow]):
         self.lane = lane
         lane.stream = self
         self._deadline = 0.0
+        if request.turn and self.is_admitted:
+            self._server.moved_at[self.identity] = self._loop.now
         self.flow.attach(lane.send, request)
         if not self._is_started:
             self._is_started = True
@@ -228,6 +233,9 @@ class ServingStream(Stream[ServingFlow]):
         self._is_connected = True
         self._opened_at = self._loop.now
         self.flow.open()
+
+    def _get_last_move(self) -> float:
+        return self._server.moved_at.get(self.identity, -math.inf)
 
     def _has_socket(self) -> bool:
         return self._watch is not None or self._targets is not None

@@ -46,6 +46,9 @@ CHECK_S = 1.0
 RESUME_S = 45.0
 """The time that a stream has to find another lane. It covers the restart of a cluster's only gateway."""
 
+QUEUE_S = 10.0
+"""A stream also waits until no other one has moved for this time. Thousands of handshakes can outlast a deadline."""
+
 STUCK_S = 5.0
 POLL_S = 0.002
 """How long a reset waits for an application that takes no more bytes, and the first pause between two looks."""
@@ -159,6 +162,10 @@ class Stream(ABC, Generic[FlowKind]):
     @abstractmethod
     def describe(self) -> Ending:
         """Return the stream's line for the counters and the record."""
+
+    @abstractmethod
+    def _get_last_move(self) -> float:
+        """Return when a stream that was ahead of this one has last found a new lane."""
 
     @abstractmethod
     def _forget(self) -> None:
@@ -299,7 +306,7 @@ class Stream(ABC, Generic[FlowKind]):
             self._confirm()
         if self._deadline and not self.flow.is_finished:
             self._timer.start(CHECK_S)
-            if self._loop.now >= self._deadline:
+            if self._loop.now >= max(self._deadline, self._get_last_move() + QUEUE_S):
                 self.give_up(Reason.CUT)
         if self._loop.now - self._transfer_at < CHECK_S:
             self._timer.start(CHECK_S)
