@@ -15,7 +15,7 @@ from itertools import pairwise
 from statistics import median_low
 
 from meshkit.base.model.thresholds import SLOW_STEP_S, is_breaking, is_lossy
-from meshkit.services.expose.pod.status_page import REFUSED, RESENT, SILENT, UNANSWERED, Series
+from meshkit.services.expose.pod.status_page import REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
 
 SLOW = "were slow"
 DELAYS = frozenset({SLOW, RESENT})
@@ -172,6 +172,14 @@ def has_lone_link_failure(legs: Legs) -> bool:
     return sum(each.failed for each in across) == 1 and not faults[UNANSWERED] and not faults[SILENT]
 
 
+def has_link_resets(legs: Legs) -> bool:
+    """Return whether connections to the other cluster's address were reset.
+
+    Each has many packets, so a link that resets only some packets ends them all, as a firewall would.
+    """
+    return count_faults(select(legs, Entry.LINK))[RESET] > 0
+
+
 def is_mostly_unanswered(legs: Legs) -> bool:
     """Return whether at least half of the connections got no reply at all, as behind a NAT without free ports."""
     faults = count_faults(legs)
@@ -197,8 +205,11 @@ def keep_usable(legs: Legs) -> list[Leg]:
         return list(legs)
     shortcuts = (Entry.SOURCE_GATEWAY, Entry.LINK, Entry.BALANCER, Entry.RETURN, Entry.DESTINATION_GATEWAY)
     blocked = {entry for entry in shortcuts if is_dead(select(legs, entry))}
-    if Entry.LINK in blocked and _is_mostly_failed(select(legs, Entry.WHOLE_PATH)):
-        blocked.remove(Entry.LINK)  # a single free NAT port can let one connection through
+    whole = select(legs, Entry.WHOLE_PATH)
+    if _is_mostly_failed(whole):  # a single free NAT port can let one connection through
+        blocked.discard(Entry.LINK)
+    if has_link_resets(legs) and count_faults(whole)[RESET]:
+        blocked.discard(Entry.LINK)
     return [each for each in legs if each.entry not in blocked]
 
 

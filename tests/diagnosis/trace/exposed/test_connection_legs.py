@@ -99,6 +99,16 @@ def test_shortcut_that_firewall_blocks_is_no_fault(entry):
     assert not connection_legs.locate(connection_legs.keep_usable(spoil(lambda leg: leg.entry == entry, UNANSWERED)))
 
 
+@pytest.mark.parametrize(("resets", "place"), [(0, None), (1, Entry.LINK)])
+def test_resets_of_shortcut_count_if_whole_path_has_one_too(resets, place):
+    legs = spoil(lambda leg: leg.entry == Entry.LINK, RESET)
+    legs.append(Leg(Entry.WHOLE_PATH, origin="proxy", target="gateway", sent=10, faults={RESET: resets}, round=2))
+
+    fault = connection_legs.locate(connection_legs.keep_usable(legs))
+
+    assert (fault and fault.entry) == place
+
+
 @pytest.mark.parametrize("entry", [Entry.CALLING_PROXY, Entry.SERVING_PROXY])
 def test_proxy_whose_own_connections_fail_is_named_instead_of_its_targets(entry):
     name = list_replicas(entry, 2)[1]

@@ -88,7 +88,9 @@ def run(context: Context, evidence: ExposedEvidence) -> tuple[list[Leg], Errors]
     crossing = _plan_second_round(evidence, usable)
     if any(crossing) or any(each.bad for each in usable):
         found += tests.run_round(_avoid_blocked_link(crossing, usable), number=2)
-        if connection_legs.has_lone_link_failure(connection_legs.keep_usable(found)):
+        usable = connection_legs.keep_usable(found)
+        is_unconfirmed = connection_legs.has_link_resets(found) and not connection_legs.has_link_resets(usable)
+        if connection_legs.has_lone_link_failure(usable) or (is_unconfirmed and any(crossing)):
             found += tests.run_round(_avoid_blocked_link(UNDECIDED, usable), number=2)
     return connection_legs.keep_usable(found), errors
 
