@@ -30,13 +30,14 @@ HEADER = struct.Struct("IHH8x")
 REQUEST = struct.Struct("BBBxI48x")
 MESSAGE = struct.Struct("!4xHH16x4s16xQ20x")
 ATTRIBUTE = struct.Struct("HH")
-INFO = struct.Struct("2xBB20xI16xI4xI72xQ")
+INFO = struct.Struct("2xBB20xI16xI4xI72xQ92xI")
 
 
 class Connection(NamedTuple):
     """A connection with its local port.
 
     ``timeouts`` counts how often its oldest unconfirmed packet was resent. ``unconfirmed_s`` is the age of its newest.
+    ``is_paused`` means that the peer has stopped reading, and has no room for more data.
     """
 
     cookie: int
@@ -47,6 +48,7 @@ class Connection(NamedTuple):
     unconfirmed_s: float
     silent_s: float
     received_bytes: int
+    is_paused: bool
 
 
 def read_connections(ports: Collection[int]) -> Iterator[Connection]:
@@ -54,7 +56,7 @@ def read_connections(ports: Collection[int]) -> Iterator[Connection]:
     for message in _read_messages():
         port, peer_port, peer, cookie = MESSAGE.unpack_from(message)
         if (port in ports or peer_port in ports) and len(info := _find_info(message)) >= INFO.size:
-            timeouts, probes, unconfirmed, sent_ms, silent_ms, received = INFO.unpack_from(info)
+            timeouts, probes, unconfirmed, sent_ms, silent_ms, received, window = INFO.unpack_from(info)
             yield Connection(
                 cookie,
                 port,
@@ -64,6 +66,7 @@ def read_connections(ports: Collection[int]) -> Iterator[Connection]:
                 unconfirmed_s=sent_ms / 1000 if unconfirmed else 0.0,
                 silent_s=silent_ms / 1000,
                 received_bytes=received,
+                is_paused=not window,
             )
 
 
@@ -151,7 +154,7 @@ def _find_stalled(view: View) -> Mapping[int, Subject]:
 
 def _is_stuck(connection: Connection) -> bool:
     """Return whether sent data doesn't arrive. The kernel doesn't resend a packet that waits in the node's queues."""
-    return connection.timeouts > 0 or connection.unconfirmed_s > SILENT_S
+    return not connection.is_paused and (connection.timeouts > 0 or connection.unconfirmed_s > SILENT_S)
 
 
 def _is_silent(connection: Connection) -> bool:

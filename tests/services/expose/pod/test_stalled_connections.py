@@ -1,11 +1,12 @@
 """Test which of the kernel's connections count as stalled."""
 
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
 from linux_only import needs_linux
+from meshkit.lab.lab_processes import wait_until
 from meshkit.services.expose.pod import stalled_connections
 from meshkit.services.expose.pod.agent_state import SharedState
 
@@ -38,3 +39,23 @@ def test_only_repeated_connections_without_data_are_stalls(monkeypatch, protocol
             watch()
 
     assert state.get().stalls == expected
+
+
+def test_caller_that_stops_reading_has_not_stalled():
+    """Linux leaves some probes of a closed window unanswered, which looks like lost packets."""
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
+        port = server.getsockname()[1]
+        with server.accept()[0] as sender:
+            sender.settimeout(0)
+
+            def list_paused():
+                with suppress(BlockingIOError):
+                    sender.send(bytes(1 << 22))
+                return [each for each in stalled_connections.read_connections({port}) if each.is_paused]
+
+            wait_until(list_paused, 30, "the caller's window to close")
+            (paused,) = list_paused()
+
+    assert paused.port == port
+    assert not stalled_connections._is_stuck(paused._replace(timeouts=1))
+    assert stalled_connections._is_stuck(paused._replace(timeouts=1, is_paused=False))
