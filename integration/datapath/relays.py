@@ -27,7 +27,9 @@ def create_changed_mesh(folder, **constants):
 
 def create_impatient_mesh(folder):
     """Return a mesh whose streams give up after seconds."""
-    return create_changed_mesh(folder, streams={"RESUME_S": 3, "QUEUE_S": 2}, calling_streams={"OPEN_S": 10, "SILENT_S": 5})
+    return create_changed_mesh(
+        folder, streams={"RESUME_S": 3, "QUEUE_S": 2}, calling_streams={"OPEN_S": 10, "SILENT_S": 5}
+    )
 
 
 def restart_gateways(mesh):

@@ -82,11 +82,18 @@ class Balancer(Server):
                 client = self.accept()
                 self.accepted += 1
                 if number % self._keeps_every == 0:
-                    server = self.connect(self.target)
-                    for pair in ((client, server), (server, client)):
-                        threading.Thread(target=self._copy, args=(*pair, self._losses), daemon=True).start()
+                    self._forward(client)
                 elif self._closes:
                     client.close()
+
+    def _forward(self, client):
+        try:
+            server = self.connect(self.target)
+        except ConnectionError:  # the gateway is restarting
+            client.close()
+            return
+        for pair in ((client, server), (server, client)):
+            threading.Thread(target=self._copy, args=(*pair, self._losses), daemon=True).start()
 
     def _copy(self, source, target, losses):
         with suppress(OSError):
