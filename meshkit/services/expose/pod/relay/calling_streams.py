@@ -132,6 +132,8 @@ class Loss(NamedTuple):
     at: float
     passed_bytes: int
     deadline: float
+    is_futile: bool
+    """Whether no bytes have passed since the loss before."""
 
 
 class CallingStream(Stream[CallingFlow]):
@@ -159,6 +161,8 @@ class CallingStream(Stream[CallingFlow]):
         self._watch = Watch(self._loop, connection, self)
         self._is_connected = True
         self._awaited: Pool | None = None
+        self._pod_pool: Pool | None = None
+        """The pool of the last move."""
         self._first_lane: CallingLane | None = None
         self._upstream = ""
         self._last_loss: Loss | None = None
@@ -250,7 +254,7 @@ class CallingStream(Stream[CallingFlow]):
             is_futile = True
             self._deadline = last.deadline
         self._set_deadline(max(RESUME_S, self.flow.request.outage_s))
-        self._last_loss = Loss(self._loop.now, passed_bytes, self._deadline)
+        self._last_loss = Loss(self._loop.now, passed_bytes, self._deadline, is_futile)
         if not is_futile:  # otherwise, the next check moves the stream
             self._move()
         self.advance()
@@ -271,6 +275,8 @@ class CallingStream(Stream[CallingFlow]):
             self._opened_at = self._opened_at or self._loop.now
         elif kind == frames.RESUMED:
             self._deadline = 0.0
+            if self._pod_pool and not (self._last_loss and self._last_loss.is_futile):
+                self._pod_pool.moved_at = self._loop.now
 
     def describe(self) -> Ending:
         """Return the stream's line for the counters and the record."""
@@ -323,11 +329,12 @@ class CallingStream(Stream[CallingFlow]):
         return self._first_lane.destination if self._first_lane else None
 
     def _get_last_move(self) -> float:
-        return self._awaited.succeeded_at if self._awaited else -math.inf
+        return self._pod_pool.moved_at if self._pod_pool else -math.inf
 
     def _move(self) -> None:
         if not self._awaited and (hello := self._get_hello()):
-            self._wait(self._caller.pools[self.identity].get_pod_pool(hello.pod))
+            self._pod_pool = self._caller.pools[self.identity].get_pod_pool(hello.pod)
+            self._wait(self._pod_pool)
 
     def _is_unwanted(self) -> bool:
         """Return whether Envoy has given up on a request that may not have arrived yet."""

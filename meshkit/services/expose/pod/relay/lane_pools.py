@@ -80,7 +80,8 @@ class Pool:
         self.peer = peer
         self.failures = 0
         """The rounds of failed dials since the last success."""
-        self.succeeded_at = -math.inf
+        self.moved_at = -math.inf
+        """When a stream has last resumed on one of the lanes."""
         self.patience_s = 0.0
         self.known: dict[str, Hello] = {}
         """The relays that have greeted last, by their ALPN names."""
@@ -231,7 +232,6 @@ class Pool:
     def count_success(self, hello: Hello) -> None:
         """Note that a serving relay has accepted a lane."""
         self.failures = 0
-        self.succeeded_at = self.state.loop.now
         name = frames.get_instance_alpn(hello.instance)
         self.known.pop(name, None)
         self.known[name] = hello

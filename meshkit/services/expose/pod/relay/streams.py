@@ -305,8 +305,9 @@ class Stream(ABC, Generic[FlowKind]):
         else:
             self._confirm()
         if self._deadline and not self.flow.is_finished:
-            self._timer.start(CHECK_S)
-            if self._loop.now >= max(self._deadline, self._get_last_move() + QUEUE_S):
+            left_s = max(self._deadline, self._get_last_move() + QUEUE_S) - self._loop.now
+            self._timer.start(max(left_s, CHECK_S))  # thousands of frequent checks would starve the dials
+            if left_s <= 0:
                 self.give_up(Reason.CUT)
         if self._loop.now - self._transfer_at < CHECK_S:
             self._timer.start(CHECK_S)
