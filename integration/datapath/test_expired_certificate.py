@@ -10,7 +10,7 @@ import pytest
 from datapath import http_programs, jwts
 from datapath.http2_wire import head, open_session
 from datapath.mesh import CALLER, Authority, Mesh, wait_for
-from datapath.sockets import WAIT_S, Server, assert_open, receive
+from datapath.sockets import WAIT_S, Server, assert_open, call
 from ports import reserve_port
 
 from meshkit.base.model.exposure import ExposedPort, Member, Place
@@ -82,7 +82,7 @@ def test_http_and_tcp_work_until_intention_denies(mesh, local):
         mesh.intentions = [("*", "deny")]
         try:
             mesh.apply()
-            assert (get(local)[0], receive(server.connect(port)).ending) == (403, "ConnectionResetError")
+            assert (get(local)[0], call(port).ending) == (403, "ConnectionResetError")
         finally:
             mesh.intentions = [("*", "allow")]
             mesh.apply()

@@ -1,6 +1,7 @@
 """Test that paused downloads stall nothing else, and arrive whole."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 from datapath.mesh import Mesh, wait_for
@@ -59,7 +60,8 @@ def test_proxy_refuses_connections_before_memory_runs_out(tmp_path):
             pool.submit(send_and_close, serving, BODY)
 
         def is_refusing():
-            server.connect(port).close()
+            with suppress(ConnectionResetError):  # a refusal can arrive before connect() returns
+                server.connect(port).close()
             return mesh.caller.read()["reached_limits"] == ["memory"]
 
         wait_for(is_refusing, "refusals")

@@ -16,7 +16,7 @@ from datapath.relays import (
     restart_relay,
     wait_for_failures,
 )
-from datapath.sockets import RESET, WAIT_S, Balancer, Server, assert_open, describe, receive
+from datapath.sockets import RESET, WAIT_S, Balancer, Server, assert_open, call, describe, receive
 from datapath.tcp_scripts import NOISE
 
 import meshkit
@@ -273,7 +273,7 @@ def test_new_stream_in_silent_lane_is_reset_before_open_ones(tmp_path, server):
         pair = server.open_pair(port)
         mesh.apply()
         with mesh.links["eks"].cut():
-            assert receive(server.connect(port)) == ONLY_RESET
+            assert call(port) == ONLY_RESET
         assert_open(*pair)
 
 
