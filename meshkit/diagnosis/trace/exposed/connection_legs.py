@@ -175,7 +175,7 @@ def has_lone_link_failure(legs: Legs) -> bool:
 def has_link_resets(legs: Legs) -> bool:
     """Return whether connections to the other cluster's address were reset.
 
-    Each has many packets, so a link that resets only some packets ends them all, as a firewall would.
+    Each connection has many packets. So a link that resets a share of the packets ends all of them, like a firewall.
     """
     return count_faults(select(legs, Entry.LINK))[RESET] > 0
 
@@ -206,9 +206,8 @@ def keep_usable(legs: Legs) -> list[Leg]:
     shortcuts = (Entry.SOURCE_GATEWAY, Entry.LINK, Entry.BALANCER, Entry.RETURN, Entry.DESTINATION_GATEWAY)
     blocked = {entry for entry in shortcuts if is_dead(select(legs, entry))}
     whole = select(legs, Entry.WHOLE_PATH)
-    if _is_mostly_failed(whole):  # a single free NAT port can let one connection through
-        blocked.discard(Entry.LINK)
-    if has_link_resets(legs) and count_faults(whole)[RESET]:
+    are_both_reset = has_link_resets(legs) and count_faults(whole)[RESET] > 0
+    if are_both_reset or _is_mostly_failed(whole):  # a single free NAT port can let one connection through
         blocked.discard(Entry.LINK)
     return [each for each in legs if each.entry not in blocked]
 

@@ -184,7 +184,7 @@ LISTENER_FORMAT = f"closed %BYTES_RECEIVED% %FILTER_CHAIN_NAME% {COMMON_FIELDS}\
 """The format of the line that ends each connection of a caller."""
 
 NOISE = re.compile("is marked as work-in-progress|no configured limit to the number of allowed active downstream")
-"""The warning for each cluster and listener at each change, and one at each start. Memory limits the connections."""
+"""Harmless warnings of Envoy. It needs no limit on its connections, because its memory limit bounds them."""
 
 
 class Receiver(Protocol):

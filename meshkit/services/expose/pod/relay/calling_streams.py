@@ -162,7 +162,7 @@ class CallingStream(Stream[CallingFlow]):
         self._is_connected = True
         self._awaited: Pool | None = None
         self._pod_pool: Pool | None = None
-        """The pool of the last move."""
+        """The pool from which the stream has last asked for a replacement lane."""
         self._first_lane: CallingLane | None = None
         self._upstream = ""
         self._last_loss: Loss | None = None

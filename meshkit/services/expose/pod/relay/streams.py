@@ -306,7 +306,8 @@ class Stream(ABC, Generic[FlowKind]):
             self._confirm()
         if self._deadline and not self.flow.is_finished:
             left_s = max(self._deadline, self._get_last_move() + QUEUE_S) - self._loop.now
-            self._timer.start(max(left_s, CHECK_S))  # thousands of frequent checks would starve the dials
+            # If thousands of waiting streams checked every second, no CPU time would remain for their handshakes.
+            self._timer.start(max(left_s, CHECK_S))
             if left_s <= 0:
                 self.give_up(Reason.CUT)
         if self._loop.now - self._transfer_at < CHECK_S:
