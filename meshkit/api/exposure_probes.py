@@ -41,7 +41,7 @@ from meshkit.mesh.federation import datacenter_values
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.probe_targets import mesh_discovery
 from meshkit.probes.control.agent_runs import PreparedRun, ProbePlan
-from meshkit.probes.outages.outage_grouping import get_address
+from meshkit.probes.outages.target_addresses import get_address
 from meshkit.probes.plain import plain_agents
 from meshkit.probes.plain.plain_agents import TemporaryAgents
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec

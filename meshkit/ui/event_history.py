@@ -87,7 +87,7 @@ def _find_outages(seen: Overview) -> Iterator[Event]:
         yield Event(
             sign=outage_texts.SIGNS[outage.severity],
             begin=outage.began,
-            end=outage.ended or 0.0,
+            end=outage.recovered or 0.0,
             subject=outage_texts.format_paths(outage.lowest),
             text=outage_texts.describe_fault(outage, has_mesh=not seen.is_plain),
             clusters=tuple(sorted({name for path in outage.paths for name in path})),

@@ -11,7 +11,7 @@ order of the flows, so that the rows of the page don't move with each measuremen
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import cached_property
@@ -26,13 +26,22 @@ from meshkit.deploy.release_outcomes import RUNNING, ReleaseStatus
 from meshkit.diagnosis.health import health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.health.health_observation import Unreadable
-from meshkit.diagnosis.health.path_results import WORKING, AgentResults, Path, State
+from meshkit.diagnosis.health.path_results import (
+    WORKING,
+    AgentResults,
+    Path,
+    State,
+    find_lasting,
+    find_ongoing,
+    list_paths,
+)
 from meshkit.diagnosis.trace.exposed.exposed_findings import BROKEN, ExposureSummary
 from meshkit.mesh.checks.cluster_checks import REACHABLE
 from meshkit.mesh.federation import mesh_observation
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_grouping import find_outages
-from meshkit.probes.outages.outage_records import Outage, Records
+from meshkit.probes.outages.outage_records import Episode, Outage, Records
+from meshkit.probes.sample import Series
 from meshkit.report import status_output
 from meshkit.report.formatting import format_time
 from meshkit.report.probes import outage_formats
@@ -117,8 +126,12 @@ class Overview:
     @cached_property
     def outages(self) -> Sequence[Outage]:
         """Return the outages of the last day, oldest first."""
-        records = [cluster.outages.value for cluster in self.clusters.values() if cluster.outages.value]
-        return find_outages(Records.join(records), self.now - DAY_S)
+        return find_outages(Records.join([each.records for each in self.clusters.values()]), self.now - DAY_S)
+
+    @cached_property
+    def lasting(self) -> Mapping[Series, Episode]:
+        """Return the worst episode of each series that goes on."""
+        return find_lasting(self.outages)
 
     @cached_property
     def broken(self) -> set[tuple[str, str]]:
@@ -157,12 +170,13 @@ def create_overview(world: World, previous: Overview | None = None) -> Overview:
     now = world.now()
     flows = _mark_broken(_find_flows(clusters, now), world.exposed.value)
     parts: list[Part[Any]] = [world.exposed, *(cluster.traffic for cluster in clusters.values())]
+    paths = {(path.source, path.destination): path for path in _find_paths(clusters, now)}
     return Overview(
         federation=world.federation.name,
         now=now,
         clusters=clusters,
-        paths={(path.source, path.destination): path for path in _find_paths(clusters, now)},
-        state=_evaluate_world(world, clusters, now),
+        paths=paths,
+        state=_evaluate_world(world, clusters, paths.values(), now),
         groups=_create_groups(clusters),
         flows=flows,
         services=find_services(clusters, flows, now),
@@ -211,12 +225,11 @@ def as_json(overview: Overview) -> dict[str, Any]:
 
 def _find_paths(clusters: Mapping[str, Cluster], now: float) -> Iterator[Path]:
     """Yield all paths. Outdated paths get the state ``unknown`` and keep their last latency."""
-    for cluster in clusters.values():
-        if not cluster.results.value:
-            continue
-        for path in cluster.results.value.paths.values():
-            if path.destination in clusters:
-                yield replace(path, state="unknown") if cluster.results.is_outdated(now) else path
+    results = {name: each.results.value for name, each in clusters.items() if each.results.value}
+    outdated = {name for name in results if clusters[name].results.is_outdated(now)}
+    for path in list_paths(results, find_ongoing(each for name, each in results.items() if name not in outdated)):
+        if path.destination in clusters:
+            yield replace(path, state="unknown") if path.source in outdated else path
 
 
 def choose_destinations(clusters: Mapping[str, Cluster], source: str) -> list[str]:
@@ -256,7 +269,9 @@ def _get_platform(cluster: Cluster) -> str:
     return cluster.datacenter.platform or "other"
 
 
-def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -> FederationState:
+def _evaluate_world(
+    world: World, clusters: Mapping[str, Cluster], paths: Collection[Path], now: float
+) -> FederationState:
     """Return the state with its problems. Clusters without any data yet are missing in it."""
     states = tuple(_get_state(each) for each in clusters.values() if each.state.at or each.state.error)
     links = () if world.selection else tuple(mesh_observation.find_links(states))
@@ -275,7 +290,8 @@ def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -
     found = evaluate(observation)
     entry = "agent" if world.selection else "gateway"
     problems = (
-        _describe_outage(each, clusters, now, entry) if each.code == REACHABLE.code else each for each in found.problems
+        _describe_outage(each, clusters, paths, entry) if each.code == REACHABLE.code else each
+        for each in found.problems
     )
     return replace(found, problems=tuple(problems))
 
@@ -310,16 +326,15 @@ def _get_error(part: Part[Any]) -> Unreadable | None:
     return Unreadable(part.error, part.hint, part.failed_since) if part.error else None
 
 
-def _describe_outage(problem: ListedProblem, clusters: Mapping[str, Cluster], now: float, entry: str) -> ListedProblem:
+def _describe_outage(
+    problem: ListedProblem, clusters: Mapping[str, Cluster], paths: Collection[Path], entry: str
+) -> ListedProblem:
     """Add when a cluster became unreachable, the error's own hint, and a cluster that still reaches its ``entry``."""
     name = problem.datacenter
     part = clusters[name].state
     text = problem.text
-    for source, each in clusters.items():
-        path = each.results.value.paths.get(name) if each.results.value else None
-        if path and path.state in WORKING and not each.results.is_outdated(now):
-            text += f"; {source} still reaches the {entry} of {name}"
-            break
+    if source := next((each.source for each in paths if each.destination == name and each.state in WORKING), ""):
+        text += f"; {source} still reaches the {entry} of {name}"
     return replace(problem, text=text, fix=part.hint or problem.fix, since=part.failed_since)
 
 

@@ -162,7 +162,7 @@ class ClusterWatcher:
         found = {name: self._world.clusters[name].region for name in (source, destination)}
         floors = regions.get_min_rtts({name: region for name, region in found.items() if region})
         now = self._world.now()
-        records = {name: each.outages.value or Records() for name, each in self._world.clusters.items()}
+        records = {name: each.records for name, each in self._world.clusters.items()}
         if since_s > DAY_S:
             reads = {name: self._create_outage_reader(self._context.get_cluster(name), since_s) for name in found}
             records |= call_all(reads, DETAILS_S)[0]
@@ -175,7 +175,7 @@ class ClusterWatcher:
         return lambda: outages.read(self._world.now(), with_estimates=not self._is_grouped)
 
     def _create_histories(self, dc: Cluster, windows: Mapping[K, Sequence[Summary]]) -> dict[K, History]:
-        records = self._world.clusters[dc.name].outages.value or Records()
+        records = self._world.clusters[dc.name].records
         outages = index_by_series(find_outages(records, self._world.now() - DAY_S))
         return {key: History.create(found, outages.get(found[0].series, ())) for key, found in windows.items() if found}
 
@@ -230,10 +230,8 @@ class ClusterWatcher:
     def _read_results(self, dc: Cluster) -> AgentResults:
         if self._has_no_agent(dc):
             return AgentResults({})
-        history = self._world.clusters[dc.name].history.value or {}
-        usual_s = {name: each.median_s for name, each in history.items()}
         try:
-            return path_results.read_results(dc.name, partial(self._ask_agent, dc), self._world.now(), usual_s)
+            return path_results.read_results(dc, partial(self._ask_agent, dc), self._world.now())
         except MeshkitError:
             if health_reader.has_schedule(self._context, dc):
                 raise

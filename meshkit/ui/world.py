@@ -2,7 +2,7 @@
 
 The watchers' threads write to a ``World``, and requests read snapshots of it, so no request waits for a cluster.
 Each change increments a version, for which requests can wait. A part that can't be read keeps its last value and
-gets an error, so that the page can mark old data. Of the last day's results, only a median and a chart are kept.
+gets an error, so that the page can mark old data. Of the last day's results, only a chart is kept.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from meshkit.base.model.federation_state import DatacenterState
 from meshkit.deploy.release_records import Sighting
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
-from meshkit.probes.evaluation.probe_summary import Summary, merge_summaries
+from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_records import Outage, Records
 from meshkit.probes.sample import Series
@@ -38,17 +38,15 @@ FRESH_INTERVALS = 3
 
 @dataclass(frozen=True)
 class History:
-    """The results of a path on one layer in the last day: their median latency and a chart."""
+    """The results of a path on one layer in the last day, as a chart."""
 
-    median_s: float | None
     chart: Markup | None = None
 
     @classmethod
     def create(cls, windows: Sequence[Summary], outages: Sequence[Outage] = ()) -> History:
         """Create a history from the windows and the outages of one series."""
-        merged = next(iter(merge_summaries(windows).values()))
         end = windows[-1].begin + windows[-1].width_s
-        return cls(merged.median_s, draw_spark(windows, (end - DAY_S, end), CHART_POINTS, outages))
+        return cls(draw_spark(windows, (end - DAY_S, end), CHART_POINTS, outages))
 
 
 @dataclass(frozen=True)
@@ -91,6 +89,12 @@ class Cluster:
     def name(self) -> str:
         """Return the datacenter's name."""
         return self.datacenter.name
+
+    @property
+    def records(self) -> Records:
+        """Return the records of the last day's outages, with the newer ones that came with the results."""
+        recent = self.results.value.records if self.results.value else Records()
+        return Records.join([self.outages.value or Records(), recent])
 
 
 class World:

@@ -1,6 +1,7 @@
 """Test that all views of a federation in fake clusters have the same verdict and the same problems."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -8,6 +9,7 @@ from cli import test_trace_exposures
 from cli.test_support_bundle import read_archive
 from cli.test_trace_exposures import CALLER, EXPOSE, POD, SERVER
 from fakes.kubeconfig import write_kubeconfig
+from fakes.outages import create_loss, create_outages_page
 from meshkit import Fleet
 from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.client_protocols import Ref
@@ -15,7 +17,9 @@ from meshkit.diagnosis.health import health_evaluator
 from meshkit.diagnosis.trace.exposed.collect.exposure_survey import examine_exposures
 from meshkit.mesh.checks.health_check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
+from meshkit.probes.outages.outage_records import Episode
 from meshkit.probes.pod.recent_results import COLUMNS
+from meshkit.probes.sample import Series
 from meshkit.services.expose.pod.proxy_names import COUNTERS, NO_PODS, PROXY, REFUSED
 from meshkit.ui import live_overview
 from meshkit.ui.watchers import Intervals, Watcher
@@ -58,10 +62,12 @@ def read_verdicts(shop, world, tmp_path):
     return status.code, codes
 
 
-def set_schedule(cluster, *rows, **keys):
-    """Install a schedule whose agent reports these rows."""
+def set_schedule(cluster, *rows, episodes=(), **keys):
+    """Install a schedule whose agent reports these rows and episodes."""
     cluster.put({"kind": "ConfigMap", "metadata": {"name": SCHEDULE_RELEASE, "namespace": "consul"}})
-    page = json.dumps({"now": 1000.0, "columns": COLUMNS, "rows": rows, "windows": [], **keys})
+    page = json.dumps(
+        {"now": 1000.0, "columns": COLUMNS, "rows": rows, "windows": []} | create_outages_page(*episodes) | keys
+    )
     cluster.answer = lambda *_: (200, page)
 
 
@@ -181,6 +187,7 @@ def test_hint_repairs_exposure_whose_port_has_changed(shop):
     assert "has no TCP port 8080" in shop.run(f"{EXPOSE} --port 8080", 2).err
 
 
+WEB_DOWN = Episode(Series("aks", "web.shop", "web.shop", "web"), "down", 940.0, 990.0, reason="refused")
 UNMET = dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "text") | {"since": 1}
 
 
@@ -188,8 +195,9 @@ UNMET = dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "text
     ("page", "expected"),
     [
         ({"rows": [create_row(failing=1)]}, (0, [])),
-        ({"rows": [create_row(failing=2)]}, (1, ["scheduled_probes_failing"])),
-        ({"rows": [create_row(failing=2)], "tolerated": [["web.shop", "web.shop", "web"]]}, (0, [])),
+        ({"rows": [create_row(failing=2)], "episodes": [WEB_DOWN]}, (1, ["scheduled_probes_failing"])),
+        ({"rows": [create_row(failing=0)], "episodes": [replace(WEB_DOWN, ended=999.0)]}, (0, [])),
+        ({"rows": [create_row(0)], "episodes": [create_loss("aks", "eks", 999.0)]}, (0, ["scheduled_probes_degraded"])),
         ({"unmet": [UNMET]}, (1, ["scheduled_expectation_unmet"])),
         ({"rows": [create_row(failing=2, reason="unchecked")]}, (0, ["scheduled_probes_degraded"])),
         ({"rows": None}, (3, ["scheduled_probes_failing"])),
@@ -224,8 +232,8 @@ def test_check_without_mesh_reports_failing_probe(shop, world, tmp_path):
     write_kubeconfig(world, tmp_path)
     command = "check --context aks --no-mesh -n consul"
     assert "passed" in shop.run(command).out
-    set_schedule(shop.aks, create_row(failing=12))
-    assert "probe web fails" in shop.run(command, 1).out
+    set_schedule(shop.aks, create_row(failing=12), episodes=[WEB_DOWN])
+    assert "aks → web.shop: network: the target or a firewall refused" in shop.run(command, 1).out
 
 
 def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):
@@ -233,10 +241,10 @@ def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):
     command = "status --context aks --no-mesh -n consul"
     assert "namespace consull does not exist" in shop.run(f"{command}l", 2).err
     assert "examined 1 cluster and no scheduled probes\nthe clusters are healthy" in shop.run(command).out
-    set_schedule(shop.aks, create_row(failing=12))
+    set_schedule(shop.aks, create_row(failing=12), episodes=[WEB_DOWN])
     lines = shop.run(command, 1).out.splitlines()
     assert lines[-4:] == [
-        "✘ aks → web.shop: probe web fails (the target or a firewall refused the connection or packet)",
+        "✘ aks → web.shop: network: the target or a firewall refused the connection or packet",
         "    hint: show the recent results: meshkit probe results --context aks -n consul --no-mesh",
         "examined 1 cluster and 1 scheduled probe",
         "the clusters are not healthy",

@@ -74,11 +74,12 @@ def create_overview_with(failing):
     last = Measurement(NOW, 60, failing, failing, since=NOW - 60, reason="refused", median_s=0.002)
     outcomes = {15: "ok", 14: "refused", 13: "ok", 1: "refused" if failing else "ok"}
     windows = [Summary(WEB, NOW - 60 * minutes, 60.0, {reason: 12}) for minutes, reason in outcomes.items()]
+    records = Records(estimate_episodes(windows, {}, {}, NOW))
     world.update(
         "prod",
         state=Part(DatacenterState("prod", "prod", primary=False), NOW),
-        results=Part(AgentResults({}, others={WEB: last}), NOW),
-        outages=Part(Records(estimate_episodes(windows, {}, {}, NOW)), NOW),
+        results=Part(AgentResults({}, records, others={WEB: last}), NOW),
+        outages=Part(records, NOW),
         targets=Part({WEB: History.create(windows)}, NOW),
     )
     return create_overview(world)

@@ -35,7 +35,7 @@ def test_events_and_json_show_one_outage_for_all_clusters() -> None:
     assert (event.subject, event.begin, event.end) == (
         "eks, gke → aks",
         run.outages[0].began,
-        pytest.approx(run.outages[0].ended, abs=0.01),
+        pytest.approx(run.outages[0].recovered, abs=0.01),
     )
     assert [each["text"] for each in as_json(seen)["outages"]] == [event.text]
     assert '<a href="/events">1 outage in the last day</a>' in str(verdict(seen))

@@ -22,10 +22,10 @@ def test_healthy_world_has_no_problems() -> None:
     ("count", "down", "subjects"),
     [
         pytest.param(3, [("eks", "aks")], ["eks → aks"], id="one direction"),
-        pytest.param(3, [("eks", "aks"), ("aks", "eks")], ["aks ⇄ eks"], id="both directions"),
+        pytest.param(3, [("eks", "aks"), ("aks", "eks")], ["aks ↔ eks"], id="both directions"),
         pytest.param(3, [("eks", "aks"), ("gke", "aks")], ["aks"], id="a target that nobody reaches"),
         pytest.param(3, [("aks", "eks"), ("aks", "gke")], ["aks"], id="a source that reaches nobody"),
-        pytest.param(2, [("aks", "eks"), ("eks", "aks")], ["aks ⇄ eks"], id="the only path"),
+        pytest.param(2, [("aks", "eks"), ("eks", "aks")], ["aks ↔ eks"], id="the only path"),
     ],
 )
 def test_broken_paths_are_one_problem(count: int, down: list[tuple[str, str]], subjects: list[str]) -> None:

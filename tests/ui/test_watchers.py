@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from fakes.federation import FakeFederation
+from fakes.outages import create_outages_page
 from meshkit.mesh.federation import runner
 from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.ui import live_overview, watchers
@@ -43,7 +44,7 @@ def mesh() -> FakeFederation:
         row = [other, f"mesh-probe-{other}", "mesh", NOW, 60, 0, 0, 0.0, "", 0.07]
         recent = json.dumps({"now": NOW, "unhealthy": "", "columns": COLUMNS, "rows": [row]})
         results = json.dumps({"windows": [window.as_json() for window in create_windows(name, other, NOW, "mesh", 3)]})
-        answers = {"/recent": recent, "/results": results, "/outages": "{}"}
+        answers = {"/recent": recent, "/results": results, "/outages": json.dumps(create_outages_page())}
         made.clusters[name].answer = lambda _pod, _port, path, found=answers: (200, found[path.partition("?")[0]])  # type: ignore[misc]
     return made
 

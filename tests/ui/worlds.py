@@ -11,6 +11,7 @@ from typing import Any
 
 from fakes.changes import denied
 from fakes.evidence import healthy
+from fakes.outages import create_cut, create_loss
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import (
     CertificateState,
@@ -20,7 +21,7 @@ from meshkit.base.model.federation_state import (
     ServerState,
 )
 from meshkit.base.model.grants import Grant
-from meshkit.diagnosis.health.path_results import AgentResults, evaluate_paths
+from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.common.consul_catalog import Instance, Upstream
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
@@ -28,7 +29,7 @@ from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.mesh.consul.consul_names import CA, SERVER_CERT, probe_service
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.evaluation.probe_summary import Summary
-from meshkit.probes.outages.outage_records import Episode, Records
+from meshkit.probes.outages.outage_records import Records
 from meshkit.probes.pod.recent_results import COLUMNS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Series
@@ -140,11 +141,7 @@ def create_world(  # noqa: PLR0913, tests vary each of these
                 error, hint = "the API server did not accept a connection within 5 s", "check your VPN"
                 failed = {"error": error, "hint": hint, "failed_since": clock.now - 240}
                 parts[name] = replace(parts[name], at=clock.now - 240, **failed)
-        broken = [Series(here, there, f"mesh-probe-{there}", "network") for here, there in down if here == dc.name]
-        episodes = [
-            Episode(each, "down", clock.now - 305, clock.now, reason="timeout_connect", port=443) for each in broken
-        ]
-        world.update(dc.name, region=region, outages=Part(Records(episodes), clock.now - 1), **parts)
+        world.update(dc.name, region=region, outages=Part(results.records, clock.now - 1), **parts)
     for name in names if count > MAX_DATACENTERS else ():
         history = create_history(name, choose_destinations(world.clusters, name), clock.now)
         world.update(name, history=replace(world.clusters[name].history, value=history))
@@ -247,7 +244,9 @@ def create_results(
             )
             rows.append(row)
     document = {"source": source, "now": now, "unhealthy": "", "columns": COLUMNS, "rows": rows}
-    return evaluate_paths(source, AgentResults.parse(source, document, now), {})
+    episodes = [create_cut(source, there, now) for here, there in down if here == source]
+    episodes += [create_loss(source, there, now) for here, there in lossy if here == source]
+    return replace(AgentResults.parse(source, document, now), records=Records(episodes))
 
 
 def create_history(source: str, names: Sequence[str], now: float) -> dict[str, History]:

@@ -18,8 +18,9 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader, scheduled_results
 from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.outages import outage_texts
-from meshkit.probes.outages.outage_grouping import find_outages, get_namespace, is_service
+from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import AVOIDED_PODS, Episode, Records
+from meshkit.probes.outages.target_addresses import get_namespace, is_service
 from meshkit.probes.plain.plain_settings import SCHEDULE_NAMESPACE
 
 PERIOD_S = 86_400.0

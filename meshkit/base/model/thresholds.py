@@ -5,6 +5,8 @@ Programs in pods contain this module, so it imports nothing.
 
 MAX_LOSS = 0.01
 """The largest share of probes, connections or requests that a healthy path loses."""
+HEALTHY_LOSS = 0.001
+"""The share of lost packets at which a link must stay quiet."""
 MIN_LOST = 2
 """A single loss can be chance, however few were sent."""
 HEAVY_LOSS = 0.1
@@ -14,11 +16,11 @@ MIN_BREAKING_LOST = 3
 OUTAGE_LOST = 4
 OUTAGE_GAP = 20
 """An outage sends a notification, so it needs more losses, with at most this many good probes between any two."""
+END_SPACINGS = 7
+"""Loss ends after this many times its mean distance without one. By chance, that follows 1 loss in 1,000."""
 
 # Scheduled probes are slow if they exceed their usual latency by a share, and by a margin for the measurement's noise.
 SLOW_SHARE = 0.5
-MEDIAN_MARGIN_S = 0.005
-"""The margin for the median of several probes, which ignores outliers."""
 KERNEL_MARGIN_S = 0.02
 """The margin for one round trip that the kernel has measured."""
 PROCESS_MARGIN_S = 0.1

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.deploy.release_outcomes import ReleaseStatus
-from meshkit.diagnosis.health.path_results import AgentResults
+from meshkit.diagnosis.health.path_results import AgentResults, find_ongoing
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.checks.access_checks import TestedState
 from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.probes.outages.outage_records import Outage
 
 
 @dataclass(frozen=True)
@@ -39,6 +41,11 @@ class Observation(TestedState):
     releases: Sequence[ReleaseStatus] = ()
     selection: str = ""
     """The options that select plain clusters in commands."""
+
+    @cached_property
+    def outages(self) -> Sequence[Outage]:
+        """The ongoing outages that the agents have recorded."""
+        return find_ongoing(each for each in self.schedules.values() if isinstance(each, AgentResults))
 
     def require_permissions(self) -> None:
         """Raise ForbiddenError if a missing permission hides data that can change the verdict."""

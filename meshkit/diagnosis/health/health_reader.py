@@ -219,7 +219,7 @@ def _read_workloads(session: AnySession, cluster: Cluster) -> Workloads:
 
 def _read_schedule(session: AnySession, cluster: Cluster) -> Workloads:
     ask = partial(agent_reader.read_page, session, cluster, pod=agent_reader.find_agent_pod(session, cluster))
-    results = path_results.read_results(cluster.name, ask, session.clock.now().timestamp())
+    results = path_results.read_results(cluster, ask, session.clock.now().timestamp())
     try:
         nodes = collector_reader.read_results(session, cluster)
     except MeshkitError as error:

@@ -1,23 +1,33 @@
-"""Determine the state of each path from a cluster, based on the last results of its agent."""
+"""Read an agent's last results, and determine the ongoing outages and the state of each path.
+
+The outages are the only source of verdicts on scheduled probes. So ``status``, ``check`` and the page agree with
+``probe results`` and with the agents' notifications. The last results only add latencies and times.
+"""
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from meshkit.base.errors import UnreachableError
-from meshkit.base.model import thresholds
+from meshkit.clusters.cluster import Cluster
+from meshkit.probes.control import scheduled_results
 from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.outages.outage_grouping import find_outages
+from meshkit.probes.outages.outage_records import KINDS, Episode, Kind, Outage, Records
+from meshkit.probes.reasons import INCONCLUSIVE
 from meshkit.probes.sample import Series
 
 State = Literal["ok", "slow", "lossy", "down", "unknown"]
 WORKING: tuple[State, ...] = ("ok", "slow", "lossy")
+STATE_BY_KIND: dict[Kind, State] = {"down": "down", "loss": "lossy", "slow": "slow"}
 
-MIN_FAILURES = 2
-"""A path is down after this many consecutive failures, counted over all layers."""
+RECORDS_S = 600.0
+"""The age of ended episodes that can still be a part of an ongoing outage."""
 
 
 @dataclass(frozen=True)
@@ -32,22 +42,12 @@ class Measurement:
     reason: str
     median_s: float | None
 
-    @property
-    def loss(self) -> float:
-        """Return the share of failed probes."""
-        return self.failed / self.sent if self.sent else 0.0
-
-    @property
-    def is_lossy(self) -> bool:
-        """Return whether more than single probes fail."""
-        return thresholds.is_lossy(self.failed, self.sent)
-
 
 @dataclass(frozen=True)
 class Path:
     """The state of the path from one datacenter to another.
 
-    ``layer`` is the broken or lossy layer, or else the highest measured layer. ``since`` is when an outage began.
+    ``layer`` is the lowest affected layer, or else the highest measured layer. ``since`` is when an outage began.
     """
 
     source: str
@@ -74,13 +74,13 @@ class Unmet:
 
 @dataclass(frozen=True)
 class AgentResults:
-    """The last results of an agent: measurements by destination and layer, and the state of each path.
+    """The last results of an agent: measurements by destination and layer, and the records of recent outages.
 
     ``others`` are the measurements of the probes that the user has named.
     """
 
     layers: Mapping[str, Mapping[str, Measurement]]
-    paths: Mapping[str, Path] = field(default_factory=dict)
+    records: Records = field(default_factory=Records)
     others: Mapping[Series, Measurement] = field(default_factory=dict)
     unmet: Sequence[Unmet] = ()
     waiting: Sequence[str] = ()
@@ -128,20 +128,36 @@ class AgentResults:
         return cls(layers, others=others, unmet=unmet, waiting=waiting, webhook_error=webhook_error)
 
 
-def read_results(
-    source: str, ask: Callable[[str], Any], now: float, usual_s: Mapping[str, float | None] | None = None
-) -> AgentResults:
-    """Return an agent's results with the state of each path. ``ask`` returns one of the agent's pages."""
-    return evaluate_paths(source, AgentResults.parse(source, ask("/recent"), now), usual_s or {})
+def read_results(cluster: Cluster, ask: Callable[[str], Any], now: float) -> AgentResults:
+    """Return an agent's results and recent records. ``ask`` returns one of the agent's pages."""
+    results = AgentResults.parse(cluster.name, ask("/recent"), now)
+    recorded = scheduled_results.ask_for_records(cluster, ask, now - RECORDS_S)
+    if results.count and recorded.since == math.inf:
+        hint = "wait for the agent's start, then try again"
+        raise UnreachableError("the probe agent has not read its outages yet", hint=hint, scope=cluster.name)
+    return replace(results, records=recorded.records)
 
 
-def evaluate_paths(source: str, results: AgentResults, usual_s: Mapping[str, float | None]) -> AgentResults:
-    """Return the results with the state of each path. Only a path with a usual latency can count as slow."""
-    paths = {
-        name: _evaluate(Path(source, name, "ok", usual_s=usual_s.get(name)), layers)
-        for name, layers in results.layers.items()
-    }
-    return replace(results, paths=paths)
+def find_ongoing(results: Iterable[AgentResults]) -> list[Outage]:
+    """Return the outages that go on, oldest first."""
+    return find_outages(Records.join([each.records for each in results]), since=math.inf)
+
+
+def find_lasting(outages: Iterable[Outage]) -> dict[Series, Episode]:
+    """Return the worst lasting episode of each series. Failures that loss explains don't count as a broken path."""
+    found = [each for outage in outages for each in outage.episodes if not each.ended and each.kind != "unmet"]
+    found.sort(key=lambda each: (KINDS.index(each.kind), not each.is_of_packets), reverse=True)
+    return {each.series: each for each in found}
+
+
+def list_paths(results: Mapping[str, AgentResults], outages: Iterable[Outage]) -> Iterator[Path]:
+    """Yield each path that the agents probe. ``results`` are those of all agents by cluster."""
+    lasting: dict[tuple[str, str], dict[str, Episode]] = defaultdict(dict)
+    for series, episode in find_lasting(outages).items():
+        lasting[series.source, series.destination][series.probe] = episode
+    for source, each in results.items():
+        for destination, layers in each.layers.items():
+            yield _evaluate(Path(source, destination, "ok"), layers, lasting[source, destination])
 
 
 def _parse_unmet(source: str, entry: Any, behind_s: float) -> Unmet:
@@ -151,18 +167,18 @@ def _parse_unmet(source: str, entry: Any, behind_s: float) -> Unmet:
     return Unmet(series, str(entry["expectation"]), detail=str(entry["detail"]), since=entry["since"] + behind_s)
 
 
-def _evaluate(path: Path, layers: Mapping[str, Measurement]) -> Path:
-    measured = [(name, layers[name]) for name in LAYERS if name in layers]
-    for place, (name, lowest) in enumerate(measured):
-        failing = [each for _, each in measured[place:] if each.failing]
-        if lowest.failing and sum(each.failing for each in failing) >= MIN_FAILURES:
-            since = min(each.since for each in failing)
-            return replace(path, state="down", layer=name, reason=lowest.reason, since=since, loss=1.0, at=lowest.at)
-    name, highest = measured[-1]
-    path = replace(path, layer=name, median_s=highest.median_s, at=highest.at)
-    name, lossy = max(measured, key=lambda each: each[1].loss)
-    if lossy.is_lossy:
-        return replace(path, state="lossy", layer=name, loss=lossy.loss)
-    if path.usual_s and (path.median_s or 0) > thresholds.get_slow_limit_s(path.usual_s, thresholds.MEDIAN_MARGIN_S):
-        return replace(path, state="slow", loss=lossy.loss)
-    return replace(path, loss=lossy.loss)
+def _evaluate(path: Path, layers: Mapping[str, Measurement], lasting: Mapping[str, Episode]) -> Path:
+    name = next(name for name in reversed(LAYERS) if name in layers)
+    highest = layers[name]
+    path = replace(path, layer=name, median_s=highest.median_s, loss=0.0, at=highest.at)
+    episodes = [lasting[name] for name in LAYERS if name in lasting]
+    if not episodes:
+        return replace(path, state="unknown") if highest.reason in INCONCLUSIVE else path
+    worst = min(episodes, key=lambda each: KINDS.index(each.kind))
+    since = min(each.began for each in episodes if each.kind == worst.kind)
+    path = replace(path, state=STATE_BY_KIND[worst.kind], layer=worst.series.probe, since=since)
+    if worst.kind == "down":
+        return replace(path, reason=worst.reason, median_s=None, loss=1.0)
+    if worst.kind == "slow":
+        return replace(path, median_s=worst.latency_s, usual_s=worst.usual_s)
+    return replace(path, loss=worst.bad / max(1, worst.sent))

@@ -1,4 +1,4 @@
-"""Check the last results of scheduled probes."""
+"""Check the ongoing outages and the last results of scheduled probes. Each outage is one problem."""
 
 from __future__ import annotations
 
@@ -7,37 +7,34 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from meshkit.base.model.problems import Problem, Problems
+from meshkit.base.model.problems import BREAKING, Problem, Problems
 from meshkit.diagnosis.health.health_observation import Observation, Unreadable
-from meshkit.diagnosis.health.path_results import MIN_FAILURES, WORKING, AgentResults, Path
+from meshkit.diagnosis.health.path_results import WORKING, AgentResults, list_paths
 from meshkit.mesh.checks import health_check
 from meshkit.mesh.checks.health_check import Check
 from meshkit.mesh.consul.consul_names import probe_service
+from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.nodes import node_faults
 from meshkit.probes.nodes.node_report import NodeReport, describe_untested
 from meshkit.probes.nodes.node_results import NOT_READY, SILENT
+from meshkit.probes.outages import outage_texts
+from meshkit.probes.outages.outage_records import Kind, Outage
 from meshkit.probes.reasons import REASONS, UNCHECKED
-from meshkit.probes.sample import Series
 
-Paths = Mapping[tuple[str, str], Path]
 T = TypeVar("T")
-PROTOCOLS = {name.lower(): name for name in ("DNS", "gRPC", "HTTP", "ICMP", "MySQL", "Redis", "TCP", "TLS", "UDP")}
+OF_REQUESTS = ("requests_failing", "application_pod_avoided")
+"""The causes of exposures that come from the same reports of the proxies as outages."""
 TEST = "repair the receiver or its Secret, then send a test message: meshkit probe schedule test"
 
 
 def _find_failing(observation: Observation) -> Problems:
-    results = _select(observation.schedules, AgentResults)
-    found = [*_find_broken_paths(_list_paths(observation), "datacenters" if observation.federation else "clusters")]
-    for source, each in results.items():
-        for series, last in each.others.items():
-            if last.failing >= MIN_FAILURES and last.reason != UNCHECKED:
-                text = f"probe {series.probe} fails ({REASONS.get(last.reason, last.reason)})"
-                found.append(Problem(text, source, subject=f"{source} → {series.target}", since=last.since))
-    yield from _add_hint(observation, found, "results")
+    yield from _find_outages(observation, "down")
     yield from _find_unreadable(observation, observation.schedules)
 
 
 def _find_unmet(observation: Observation) -> Problems:
+    """Yield the unmet expectations, which count at once. Outages add the probes that can't be sent."""
+    failing = {each.series for outage in observation.outages for each in outage.lasting if each.kind == "down"}
     found = [
         Problem(
             f"probe {each.series.probe} misses its expectation {each.expectation!r}: {each.detail}",
@@ -47,34 +44,77 @@ def _find_unmet(observation: Observation) -> Problems:
         )
         for source, results in _select(observation.schedules, AgentResults).items()
         for each in results.unmet
-        if not _is_failing(results, each.series)
+        if each.series not in failing
     ]
-    return _add_hint(observation, found, "results")
-
-
-def _is_failing(results: AgentResults, series: Series) -> bool:
-    """Return whether another check reports a series as failing, which explains its unmet expectations."""
-    last = results.others.get(series) or results.layers.get(series.destination, {}).get(series.probe)
-    return last is not None and last.failing >= MIN_FAILURES
+    yield from _add_hint(observation, found, "results")
+    yield from _find_outages(observation, "unmet")
 
 
 def _find_degraded(observation: Observation) -> Problems:
-    found = []
-    for path in sorted(_list_paths(observation).values(), key=lambda path: -(path.loss or 0.0)):
-        if path.state == "lossy":
-            found.append(_describe_path(path, f"{path.loss or 0:.1%} of the probes fail"))
-        elif path.state == "slow" and path.median_s and path.usual_s:
-            text = f"latency is {path.median_s * 1e3:.1f} ms instead of {path.usual_s * 1e3:.1f} ms"
-            found.append(_describe_path(path, text))
-    for source, results in _select(observation.schedules, AgentResults).items():
-        for series, last in results.others.items():
-            if last.reason == UNCHECKED:
-                text = f"probe {series.probe}: {REASONS[UNCHECKED]}"
-                found.append(Problem(text, source, subject=f"{source} → {series.target}", since=last.since))
-            elif last.is_lossy and last.failing < MIN_FAILURES:
-                text = f"{last.loss:.1%} of the {PROTOCOLS.get(series.probe, series.probe)} probes fail"
-                found.append(Problem(text, source, subject=f"{source} → {series.target}"))
-    return _add_hint(observation, found, "results")
+    yield from _find_outages(observation, "loss", "slow")
+    unchecked = [
+        Problem(
+            f"probe {series.probe}: {REASONS[UNCHECKED]}",
+            source,
+            subject=f"{source} → {series.target}",
+            since=last.since,
+        )
+        for source, results in _select(observation.schedules, AgentResults).items()
+        for series, last in results.others.items()
+        if last.reason == UNCHECKED
+    ]
+    yield from _add_hint(observation, unchecked, "results")
+
+
+def _find_outages(observation: Observation, *kinds: Kind) -> Problems:
+    """Yield a problem for each ongoing outage of these kinds, unless another check has more to say about it."""
+    for outage in observation.outages:
+        if outage.kind in kinds and not _is_reported(observation, outage):
+            problem = _describe(observation, outage)
+            if command := outage_texts.find_command(outage):
+                yield replace(problem, fix=f"show the latest failures: meshkit {command}")
+            else:
+                yield from _add_hint(observation, [problem], "results")
+
+
+def _is_reported(observation: Observation, outage: Outage) -> bool:
+    """Return whether an outage is an unmet expectation, or a problem of an exposure that is at least as severe."""
+    first = outage.lowest[0]
+    if outage.kind == "unmet":
+        results = _select(observation.schedules, AgentResults).get(first.series.source, AgentResults({}))
+        last = results.others.get(first.series)
+        return any(each.series == first.series for each in results.unmet) or bool(last and last.reason == UNCHECKED)
+    exposed = observation.exposed
+    return first.is_from_proxies and any(
+        first.series.service in map(exposed.exposures.get, issue.paths)
+        for issue in exposed.issues
+        if issue.severity in BREAKING or (outage.severity == "warning" and issue.code in OF_REQUESTS)
+    )
+
+
+def _describe(observation: Observation, outage: Outage) -> Problem:
+    """Return an outage's problem. If it has several links, the cluster that they share is its subject."""
+    series = outage.lowest[0].series
+    paths = outage_texts.format_paths(outage.lowest)
+    text = outage_texts.describe_fault(outage, has_mesh=bool(observation.federation))
+    problem = Problem(text, series.source, subject=paths, since=outage.began)
+    if series.probe not in LAYERS:
+        return problem
+    problem = replace(problem, destination=series.destination, caused_by=health_check.GATEWAY_FAULTS)
+    links = {frozenset((each.series.source, each.series.destination)) for each in outage.lowest}
+    if len(links) > 1 and (shared := frozenset.intersection(*links)):
+        return replace(problem, subject=min(shared), text=f"{text} ({paths})")
+    return replace(problem, text=text + _describe_others(observation, outage))
+
+
+def _describe_others(observation: Observation, outage: Outage) -> str:
+    """Return a note if only one direction is broken, and another cluster reaches its destination."""
+    if outage.kind != "down" or len({each.series.destination for each in outage.lowest}) > 1:
+        return ""
+    name = outage.lowest[0].series.destination
+    paths = list_paths(_select(observation.schedules, AgentResults), observation.outages)
+    other = next((each.source for each in paths if each.destination == name and each.state in WORKING), "")
+    return f"; {other} reaches {name}, so {name} itself works" if other else ""
 
 
 def _find_waiting(observation: Observation) -> Problems:
@@ -112,11 +152,6 @@ def _select(readings: Mapping[str, object], kind: type[T]) -> dict[str, T]:
     return {name: each for name, each in readings.items() if isinstance(each, kind)}
 
 
-def _list_paths(observation: Observation) -> Paths:
-    results = _select(observation.schedules, AgentResults).values()
-    return {(path.source, path.destination): path for each in results for path in each.paths.values()}
-
-
 def _add_hint(observation: Observation, problems: list[Problem], command: str) -> Problems:
     words = " ".join(filter(None, (command, observation.selection)))
     for each in problems:
@@ -136,40 +171,6 @@ def _find_unreadable(observation: Observation, readings: Mapping[str, object]) -
             yield Problem(each.text, name, fix=each.hint, is_unreadable=True, subject=name, since=each.since)
 
 
-def _find_broken_paths(paths: Paths, noun: str) -> Problems:
-    """Yield a problem for each broken path, or only one if all paths to or from a cluster are broken."""
-    down = {pair: path for pair, path in paths.items() if path.state == "down"}
-    for end, direction in ((1, "from"), (0, "to")):
-        for name in sorted({pair[end] for pair in down}):
-            known = [path for pair, path in paths.items() if pair[end] == name]
-            if len(known) > 1 and all(path.state == "down" for path in known):
-                broken = [path for path in known if down.pop((path.source, path.destination), None)]
-                if broken:
-                    text = f"probes {direction} {len(known)} other {noun} fail"
-                    yield _describe_path(min(broken, key=lambda path: path.since), text, subject=name)
-    for (source, destination), path in sorted(down.items()):
-        if (destination, source) not in down:
-            others = [
-                each.source for each in paths.values() if each.destination == destination and each.state in WORKING
-            ]
-            note = f"; {others[0]} reaches {destination}, so {destination} itself works" if others else ""
-            yield _describe_path(path, f"probes fail{note}")
-        elif source < destination:
-            yield _describe_path(path, "probes fail in both directions", subject=f"{source} ⇄ {destination}")
-
-
-def _describe_path(path: Path, text: str, *, subject: str = "") -> Problem:
-    reason = f" ({path.layer}: {REASONS.get(path.reason, path.reason)})" if path.reason else ""
-    return Problem(
-        f"{text}{reason}",
-        path.source,
-        subject=subject or f"{path.source} → {path.destination}",
-        destination=path.destination,
-        since=path.since,
-        caused_by=health_check.GATEWAY_FAULTS,
-    )
-
-
 def _has_schedules(observation: Observation) -> bool:
     return bool(observation.schedules)
 
@@ -178,7 +179,7 @@ RESULTS = "show the recent results: meshkit probe results"
 FAILING = Check[Observation](
     code="scheduled_probes_failing",
     category="probes",
-    fact="no scheduled probe has failed twice in a row",
+    fact="the agents record no ongoing critical outage",
     fix=RESULTS,
     detect=_find_failing,
     needs="cluster",
@@ -199,7 +200,7 @@ CHECKS = (
     Check[Observation](
         code="scheduled_probes_degraded",
         category="probes",
-        fact="scheduled probes show no loss or unusual latency",
+        fact="the agents record no ongoing loss or unusual latency",
         fix=RESULTS,
         detect=_find_degraded,
         needs="cluster",

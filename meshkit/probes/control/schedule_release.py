@@ -40,12 +40,11 @@ from meshkit.probes.control import agent_config_maps, agent_reader
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.agent_runs import ProbePlan
-from meshkit.probes.control.command_records import record_command
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.connection_layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
-from meshkit.probes.outages.outage_grouping import get_address, get_namespace
 from meshkit.probes.outages.outage_settings import MAX_NEARBY, OutageSettings, Relevance
+from meshkit.probes.outages.target_addresses import get_address, get_namespace
 from meshkit.probes.pod import agent_schedule
 from meshkit.probes.pod.agent_schedule import PROBES_KEY, WANTED_KEY
 from meshkit.probes.probe import Probe, list_references, parse_probe
@@ -135,7 +134,6 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
     if release.values["jobs"] or "nodes" in release.values:
         agent_config_maps.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
-    record_command(session, "probe schedule", [cluster])
     pending = partial(_find_agent_problem, session, cluster)
     hint = agent_reader.choose_hint(cluster, "run all health checks: meshkit check")
     session.wait(TASK, cluster.name, pending, hint=hint, pods={cluster.name: PROBE_SELECTOR})

@@ -48,6 +48,8 @@ class TcpTarget:
                 yield from stream.finish()
             finally:
                 stream.close()
+        elif server.take_over:
+            server.take_over(connection)
         elif server.credit:
             server.credit -= 1
             connection.close()

@@ -33,7 +33,7 @@ MAX_SILENCE_S = 600.0
 
 
 class Observation(NamedTuple):
-    """The result of one probe. Times are Unix seconds, and ``latency_s`` is 0 if the probe failed."""
+    """The result of one probe. Times are Unix seconds, and ``latency_s`` is 0 if it is unknown."""
 
     began: float
     ended: float
@@ -46,12 +46,16 @@ class Observation(NamedTuple):
 
 @dataclass(frozen=True)
 class Rule:
-    """A streak counts after ``probes`` bad probes over ``span_s``. More than ``gap`` good ones in a row end it."""
+    """A streak counts after ``probes`` bad probes over ``span_s``. More than ``gap`` good ones in a row end it.
+
+    Once it counts, the good ones must also exceed ``spacings`` times the mean distance of its bad ones.
+    """
 
     kind: Kind
     probes: float
     span_s: float = 0.0
     gap: int = 0
+    spacings: int = 0
 
 
 @dataclass(slots=True)
@@ -132,6 +136,11 @@ class Detector:
         self.episode = None
         self.streak = None
 
+    def end_early(self) -> None:
+        """End the streak if its latest probe was good, because its cause is known to be over."""
+        if self.streak and self.streak.good:
+            self._end_streak(self.streak)
+
     def _add_bad(self, probe: Observation) -> None:
         if self.streak is None:
             self.streak = Streak(began=probe.began, last=probe.began)
@@ -152,7 +161,8 @@ class Detector:
             if self.episode and streak.is_confirmed:  # the agent may have been down in between
                 self.episode.precision_s = max(self.episode.precision_s, round(probe.began - streak.last, 1))
         streak.good += 1
-        if streak.good > self.rule.gap:
+        spacing = self.episode.sent / max(1, self.episode.bad) if self.episode and streak.is_confirmed else 0
+        if streak.good > max(self.rule.gap, self.rule.spacings * spacing):
             self._end_streak(streak)
 
     def _end_streak(self, streak: Streak) -> None:
@@ -199,7 +209,7 @@ class Tolerance:
 
 # With 0.1% of loss in each direction and a probe each second, chance meets these rules about once in three months.
 DOWN = Rule("down", probes=2, span_s=1.5)
-LOSS = Rule("loss", probes=thresholds.OUTAGE_LOST, gap=thresholds.OUTAGE_GAP)
+LOSS = Rule("loss", probes=thresholds.OUTAGE_LOST, gap=thresholds.OUTAGE_GAP, spacings=thresholds.END_SPACINGS)
 SLOW = Rule("slow", probes=3, span_s=9.5, gap=1)
 
 CLOCK_STEP_S = 120.0
@@ -237,9 +247,9 @@ class SeriesTracker:
     """Follows the probes of one series. ``unusable`` is the first of the latest probes that the agent couldn't send."""
 
     def __init__(self, probes: Sequence[Probe], create: Callable[[Kind, float], Episode]) -> None:
-        self._tolerance = Tolerance.parse(text for probe in probes for text in probe.expect)
-        self.down = Detector(replace(DOWN, probes=max(DOWN.probes, self._tolerance.unlikely_streak)), create)
-        self._loss = Detector(LOSS, create)
+        self.tolerance = Tolerance.parse(text for probe in probes for text in probe.expect)
+        self.down = Detector(replace(DOWN, probes=max(DOWN.probes, self.tolerance.unlikely_streak)), create)
+        self.loss = Detector(LOSS, create)
         self._slow = Detector(SLOW, create)
         self._usual = UsualLatency()
         self._overtakers = sum(int(probe.longest_s / probe.interval_s) for probe in probes) + len(probes) - 1
@@ -250,7 +260,7 @@ class SeriesTracker:
 
     def resume(self, episode: Episode) -> None:
         """Continue an episode of an earlier process or schedule."""
-        for detector in (self.down, self._loss, self._slow):
+        for detector in (self.down, self.loss, self._slow):
             if detector.rule.kind == episode.kind:
                 detector.resume(episode)
         self._measured_at = max(self._measured_at, episode.until)
@@ -278,40 +288,38 @@ class SeriesTracker:
     def _close(self) -> None:
         self._waiting.clear()
         self._undecided.clear()
-        for detector in (self.down, self._loss, self._slow):
+        for detector in (self.down, self.loss, self._slow):
             detector.close()
 
     def _evaluate(self, probe: Observation) -> None:
-        has_failed = self._tolerance.is_failure(probe.reason)
+        has_failed = self.tolerance.is_failure(probe.reason)
         was_down = self.down.is_active
         self.down.add(probe, is_bad=has_failed)
         self._add_loss(probe, has_failed=has_failed, is_down=was_down or self.down.is_active)
-        if probe.reason == OK and not probe.is_resent:
+        if probe.reason == OK and probe.latency_s and not probe.is_resent:
             self._add_latency(probe)
-        elif self.down.is_active:
-            self._slow.add(probe, is_bad=False)
 
     def _add_loss(self, probe: Observation, *, has_failed: bool, is_down: bool) -> None:
         """Count a probe for loss.
 
         Failures long after the last loss can be the start of another fault. They count only if a success follows soon.
         """
-        lost = self._loss.streak
+        lost = self.loss.streak
         if has_failed and lost and probe.began - lost.last > CALM_S and self._is_lossy():
             self._undecided.append(probe)
             return
         for each in self._undecided:
-            self._loss.add(each, is_bad=not has_failed and not self._tolerance.allows_loss)
+            self.loss.add(each, is_bad=not has_failed and not self.tolerance.allows_loss)
         self._undecided.clear()
         is_explained = is_down and not self._is_lossy()
-        if is_explained and not self._loss.is_active:
-            self._loss.streak = None
+        if is_explained and not self.loss.is_active:
+            self.loss.streak = None
         is_lost = (has_failed or probe.is_resent) and not is_explained
-        self._loss.add(probe, is_bad=is_lost and not self._tolerance.allows_loss)
+        self.loss.add(probe, is_bad=is_lost and not self.tolerance.allows_loss)
 
     def _is_lossy(self) -> bool:
         """Return whether packets were lost before the latest failures, which are still few enough to be chance."""
-        lost = self._loss.streak
+        lost = self.loss.streak
         failed = self.down.streak
         if lost is None or failed is None:
             return lost is not None
@@ -331,15 +339,6 @@ class SeriesTracker:
             if episode.longest_s >= NEW_USUAL_S:
                 self._usual = UsualLatency()
                 self._slow.close()
-
-
-def confirm_layers(trackers: Iterable[SeriesTracker]) -> None:
-    """Count the failures on all layers of a path together. A short fault may hit only one probe of each layer."""
-    failing = [each.down for each in trackers if each.down.streak and each.down.rule == DOWN]
-    times = [time for each in failing if each.streak for time in (each.streak.began, each.streak.last)]
-    if len(failing) >= DOWN.probes and max(times) - min(times) >= DOWN.span_s:
-        for detector in failing:
-            detector.confirm()
 
 
 DOWN_SHARE = 0.5

@@ -1,19 +1,17 @@
 """Group episodes into outages, so that one fault is one outage, and a lasting fault hides no later one.
 
 Each outage gets the evidence from around its start. A change in a namespace matters only for targets in that
-namespace, which the address of a probe shows. Last, outages of real requests are joined with other outages of the
-same fault.
+namespace, which the address of a probe shows. Last, ``outage_symptoms`` joins the outages of real requests and of
+imports with other outages of the same fault.
 """
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import replace
-from urllib.parse import urlsplit
+from collections.abc import Iterable, Iterator, Sequence
 
+from meshkit.base.model.thresholds import HEAVY_LOSS
 from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
 from meshkit.probes.outages.episode_detection import CALM_S
 from meshkit.probes.outages.outage_records import (
@@ -25,39 +23,18 @@ from meshkit.probes.outages.outage_records import (
     Evidence,
     Outage,
     Records,
-    get_layer,
 )
-from meshkit.probes.probe import ProbeTarget
-
-_NAMESPACE = r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)"
-_SERVICE = re.compile(rf"[^.]+\.{_NAMESPACE}|.+?\.{_NAMESPACE}\.svc(?:\..*)?")
-
-
-def get_address(target: ProbeTarget) -> tuple[str, int]:
-    """Return the host or the DNS name of a target, and its TCP port or 0."""
-    if url := getattr(target, "url", ""):
-        parts = urlsplit(url)
-        return parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
-    host = getattr(target, "host", "") or getattr(target, "name", "")
-    return host, 0 if target.mechanism in ("dns", "udp", "path") else getattr(target, "port", 0)
-
-
-def is_service(host: str, name: str, namespaces: Collection[str]) -> bool:
-    """Return whether a host is the Service with this name in one of the namespaces, or one of its members."""
-    namespace = get_namespace(host)
-    return namespace in namespaces and f".{name}.{namespace}." in f".{host.lower()}."
-
-
-def get_namespace(host: str) -> str:
-    """Return the namespace in a name such as ``web.shop`` or ``web.shop.svc``, or an empty string."""
-    found = _SERVICE.fullmatch(host.lower())
-    return found[1] or found[2] if found else ""
-
+from meshkit.probes.outages.outage_symptoms import join_symptoms
+from meshkit.probes.outages.target_addresses import get_namespace
 
 SPREAD_S = 10.0
 """The time in which one fault reaches all of its paths, with the differences between the clusters' clocks."""
 CHANCE_INTERVALS = 4.5
 """Loss explains up to five failed probes in a row."""
+CUT_PROBES = 3
+"""A loss of less than 10% doesn't explain this many failed probes of the network."""
+REJECTED = ("refused", "prohibited")
+"""The reasons that no lost packet causes."""
 MAX_INTERVAL_S = 60.0
 """Rarer probes of different paths don't show whether they began to fail together."""
 
@@ -109,15 +86,20 @@ def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
         groups += _group(each for each in episodes if (each.series.probe, each.kind) == alike)
     groups.sort(key=lambda group: group.began)
     evidence = sorted(records.evidence, key=lambda each: each.at)
-    return join_overlaps([_create_outage(each, evidence) for each in groups if each.is_lasting or each.until >= since])
+    outages = join_symptoms([_create_outage(each, evidence) for each in groups])
+    return [each for each in outages if each.recovered is None or each.until >= since]
 
 
 def _group_probes(episodes: Sequence[Episode]) -> list[_Group]:
     losses = _group(each for each in episodes if each.kind == "loss")
     failures: list[Episode] = []
     brief: list[Episode] = []
-    for each, around in _find_surrounding(losses, [each for each in episodes if each.kind == "down"]):
-        (brief if any(_is_part_of_loss(each, loss) for loss in around) else failures).append(each)
+    found = list(_find_surrounding(losses, [each for each in episodes if each.kind == "down"]))
+    during_loss = [each for each, around in found if around]
+    cuts = [each for each, around in found if any(_is_cut(each, during_loss, loss) for loss in around)]
+    for each, around in found:
+        is_chance = any(_is_part_of_loss(each, loss) for loss in around) and not any(_overlap(each, c) for c in cuts)
+        (brief if is_chance else failures).append(each)
     critical = _group(failures)
     warnings = _group(_attach(critical, [each for each in episodes if each.kind in ("loss", "slow")]))
     others = _group(_attach([*warnings, *critical], brief))
@@ -209,12 +191,30 @@ def _is_consequence(episode: Episode, earlier: Episode) -> bool:
 
 
 def _is_part_of_loss(failure: Episode, loss: _Group) -> bool:
-    """Return whether consecutive failures were chance, within a much longer period of loss on their path."""
-    limit_s = min(CALM_S, (loss.until - loss.began) / 2)
+    """Return whether consecutive failures can be chance, within a period of loss on their path."""
+    is_measured = any(each.is_of_packets for each in loss.episodes)
+    limit_s = CALM_S if is_measured else min(CALM_S, (loss.until - loss.began) / 2)
     if failure.series.probe not in (GATEWAY, RPC, MESH):  # these need many packets, so they fail more often
         limit_s = min(limit_s, CHANCE_INTERVALS * failure.precision_s)
     is_lossy = any(each.series.probe in (NETWORK, GATEWAY) or each.series == failure.series for each in loss.episodes)
-    return is_lossy and failure.longest_s < limit_s
+    is_rejected = is_measured and failure.reason in REJECTED
+    return is_lossy and failure.longest_s < limit_s and not is_rejected and not failure.is_of_packets
+
+
+def _is_cut(failure: Episode, others: Sequence[Episode], loss: _Group) -> bool:
+    """Return whether the network has failed so thoroughly that the measured loss can't be the reason."""
+    counts = [each for each in loss.episodes if each.is_of_packets]
+    is_light = sum(each.bad for each in counts) < HEAVY_LOSS * sum(each.sent for each in counts)
+    if failure.series.probe != NETWORK or not is_light:
+        return False
+    own = (each for each in others if each.series.source == failure.series.source and _overlap(each, failure))
+    return failure.bad >= CUT_PROBES or {each.series.probe for each in own} >= LAYERS.keys()
+
+
+def _overlap(one: Episode, other: Episode) -> bool:
+    """Return whether two episodes were in the same place at the same time, as far as their probes can show that."""
+    gap_s = max(one.began, other.began) - min(one.until, other.until)
+    return _get_place(one) == _get_place(other) and gap_s <= one.precision_s
 
 
 def _create_outage(group: _Group, evidence: Sequence[Evidence]) -> Outage:
@@ -239,57 +239,3 @@ def _create_outage(group: _Group, evidence: Sequence[Evidence]) -> Outage:
         coincidences=sorted(list(changes.values())[:MAX_EVIDENCE], key=lambda each: each.at),
         effects=list(effects.values())[:MAX_EVIDENCE],
     )
-
-
-def join_overlaps(outages: Sequence[Outage]) -> list[Outage]:
-    """Return the outages that no other one explains, in the same order. The rest become their side episodes."""
-    remaining = dict(enumerate(outages))
-    from_proxies = [place for place, each in remaining.items() if each.episodes[0].is_from_proxies]
-    # Probes come first, because the outage of the requests has the counts.
-    for place in sorted(remaining, key=lambda place: outages[place].episodes[0].is_from_proxies):
-        effect = remaining[place]
-        for other in list(remaining) if effect.episodes[0].is_from_proxies else from_proxies:
-            cause = remaining.get(other)
-            if cause and other != place and _explains(cause, effect):
-                remaining[other] = replace(cause, side_episodes=(*cause.side_episodes, *effect.all_episodes))
-                del remaining[place]
-                break
-    return list(remaining.values())
-
-
-def _explains(cause: Outage, effect: Outage) -> bool:
-    if effect.began < cause.began - 2 * CALM_S or effect.until < cause.began:
-        return False
-    if cause.recovered and effect.until > cause.recovered + CALM_S:
-        return False
-    if cause.kind != "down" and (cause.kind != "loss" or effect.kind == "down"):
-        return False
-    return all(_is_on_broken_link(cause, each) or _has_same_service(cause, each) for each in effect.episodes)
-
-
-def _is_on_broken_link(cause: Outage, episode: Episode) -> bool:
-    """Return whether a link explains failed requests. One higher layer can fail alone, while exposures work."""
-    if episode.series.probe != REQUESTS or episode.reason == APPLICATION:
-        return False
-    pair = {episode.series.source, episode.series.destination}
-    current = (each for each in cause.episodes if not each.ended or episode.until <= each.ended + CALM_S)
-    probes = {each.series.probe for each in current if {each.series.source, each.series.destination} == pair}
-    return NETWORK in probes or len(probes & LAYERS.keys()) > 1
-
-
-def _has_same_service(cause: Outage, episode: Episode) -> bool:
-    requests = [each for each in cause.episodes if each.series.probe == REQUESTS]
-    if episode.series.probe == AVOIDED_PODS:
-        return any(each.series.service == episode.series.service for each in requests)
-    if episode.series.probe == REQUESTS:
-        return episode.began - cause.began < AFTERMATH_S and any(_is_probe(each, episode) for each in cause.episodes)
-    return any(_is_probe(episode, each) for each in requests)
-
-
-def _is_probe(probe: Episode, requests: Episode) -> bool:
-    """Return whether a probe has reached the proxies of the Service whose requests fail."""
-    if probe.is_from_proxies or probe.kind == "unmet" or get_layer(probe) != APPLICATION:
-        return False
-    namespace, _, name = requests.series.service.partition("/")
-    is_same = is_service(probe.host, name, (namespace, requests.namespace))
-    return is_same and probe.series.source == requests.series.source

@@ -27,6 +27,9 @@ AVOIDED_PODS = "avoided pods"
 APPLICATION = "application"
 """A layer, and the reason of real requests that the application itself has failed."""
 
+LARGE_PACKETS = "large_packets_dropped"
+"""The reason of a link that delivers only small packets."""
+
 MAX_NUMBER = 1e11
 """The limit for stored numbers. Larger times have no date."""
 
@@ -68,6 +71,10 @@ class Episode:
     """Whether the measurement has ended instead of the problem."""
     namespace: str = ""
     """The namespace of the proxies that have reported the episode."""
+    is_of_packets: bool = False
+    """Whether trains of packets have shown the episode, and no probes."""
+    served_by: str = ""
+    """The other clusters that served the target at the start, if it is an import. Spaces separate them."""
 
     @property
     def is_from_proxies(self) -> bool:
@@ -141,16 +148,14 @@ class Records:
                 episodes.append(_create(Episode, values | {"series": _create(Series, values["series"])}))
             elif "evidence" in line:
                 evidence.append(_create(Evidence, line["evidence"]))
-        latest = {each.key: each for each in sorted(episodes, key=lambda each: (each.is_closed, each.until))}
-        return cls(list(latest.values()), list(dict.fromkeys(evidence)))
+        return cls.join([cls(episodes, evidence)])
 
     @classmethod
     def join(cls, parts: Sequence[Records]) -> Records:
-        """Return the records of several clusters as one."""
-        return cls(
-            episodes=[each for part in parts for each in part.episodes],
-            evidence=[each for part in parts for each in part.evidence],
-        )
+        """Return the records of several clusters or readings as one, with the latest state of each episode."""
+        episodes = (each for part in parts for each in part.episodes)
+        latest = {each.key: each for each in sorted(episodes, key=lambda each: (each.is_closed, each.until))}
+        return cls(list(latest.values()), list(dict.fromkeys(each for part in parts for each in part.evidence)))
 
     def as_json(self) -> list[Json]:
         """Return the stored lines."""
@@ -188,8 +193,8 @@ def _check_number(value: Any) -> None:
 
 
 Severity = Literal["critical", "warning"]
-TARGET_LAYERS = ("dns", NETWORK, "tls", APPLICATION, "requests")
-"""The layers of a probe that the user has named, lowest first, and that of real requests."""
+TARGET_LAYERS = ("dns", NETWORK, "tls", APPLICATION)
+"""The layers of a probe that the user has named, lowest first."""
 NETWORK_PROBES = ("tcp", "udp", "icmp", "path")
 LOSS_SPACINGS = 3
 """In 95% of all cases, the next packet is lost within this many mean distances."""
@@ -214,10 +219,24 @@ class Outage:
     @cached_property
     def lowest(self) -> Sequence[Episode]:
         """The episodes on the lowest layer, the longest first. Skip short ones that ended long before the others."""
-        earliest = min(self.until - AFTERMATH_S, (self.began + self.until) / 2)
-        late = [each for each in self.episodes if not each.ended or each.ended >= earliest]
+        decisive = self._list_decisive()
+        until = max(each.until for each in decisive)
+        earliest = min(until - AFTERMATH_S, (self.began + until) / 2)
+        late = [each for each in decisive if not each.ended or each.ended >= earliest]
         rank = min(map(_rank, late))
         return sorted((each for each in late if _rank(each) == rank), key=lambda each: each.began - each.until)
+
+    def _list_decisive(self) -> Sequence[Episode]:
+        """Return the failures, unless there are none, or only milder symptoms go on."""
+        failures = [each for each in self.episodes if each.kind == "down"]
+        if failures and (self.recovered or not all(each.ended for each in failures)):
+            return failures
+        return [each for each in self.episodes if each.kind != "down"]
+
+    @property
+    def lasting(self) -> Sequence[Episode]:
+        """The episodes that go on, with the side episodes. An outage that has ended has none."""
+        return [each for each in self.all_episodes if not each.ended] if self.recovered is None else ()
 
     @property
     def all_episodes(self) -> Sequence[Episode]:
@@ -273,7 +292,8 @@ class Outage:
     def precision_s(self) -> float:
         """The maximum error of ``began`` and ``ended``. Loss spares some probes, so its error is only likely."""
         interval_s = max(each.precision_s for each in self.lowest)
-        if self.kind != "loss" or not self.lowest[0].noticed or self.lowest[0].is_from_proxies:
+        first = self.lowest[0]
+        if self.kind != "loss" or not first.noticed or first.is_from_proxies:
             return interval_s
         spacing_s = (self.until - self.began) / max(1, sum(each.bad for each in self.lowest))
         return max(interval_s, round(LOSS_SPACINGS * spacing_s))
@@ -315,7 +335,9 @@ def _get_target_layer(episode: Episode) -> str:
     return "application" if reason in WRONG_ANSWERS | INCOMPLETE_ANSWERS | MISSING_LOGINS else NETWORK
 
 
-def _rank(episode: Episode) -> tuple[int, int]:
-    layer = get_layer(episode)
-    height = list(LAYERS).index(layer) if episode.series.probe in LAYERS else len(LAYERS) + TARGET_LAYERS.index(layer)
-    return height, KINDS.index(episode.kind)
+def _rank(episode: Episode) -> tuple[int, int, bool]:
+    """Return a sort key. Proxies and trains of packets report more than the probes of the same fault."""
+    probe = episode.series.probe
+    ordered = (*LAYERS, AVOIDED_PODS, REQUESTS)
+    height = ordered.index(probe) if probe in ordered else len(ordered) + TARGET_LAYERS.index(get_layer(episode))
+    return height, KINDS.index(episode.kind), not episode.is_of_packets

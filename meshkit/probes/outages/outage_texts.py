@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
 from meshkit.probes.evaluation.expect import HAS_RESULTS
-from meshkit.probes.outages.outage_records import AFTERMATH_S, AVOIDED_PODS, Episode, Evidence, Outage
+from meshkit.probes.outages.outage_records import AFTERMATH_S, AVOIDED_PODS, LARGE_PACKETS, Episode, Evidence, Outage
 from meshkit.probes.reasons import OK, REASONS, format_one_line
 
 CONNECTIONS = {
@@ -44,6 +44,8 @@ def describe_fault(outage: Outage, *, has_mesh: bool) -> str:
     first = outage.lowest[0]
     if first.is_from_proxies:
         text = describe_requests(first)
+    elif first.is_of_packets:
+        text = _describe_packets(outage.lowest)
     elif first.kind == "down":
         text = _describe_failure(outage, has_mesh=has_mesh)
     elif first.kind == "loss":
@@ -88,11 +90,12 @@ def list_details(outage: Outage, now: float, *, with_command: bool = True) -> It
 
 
 def format_times(outage: Outage, now: float) -> str:
-    """Return the start, the end and the duration of an outage."""
+    """Return the start of an outage, the end of its last symptom, and its duration."""
     began = format_moment(outage.began, now)
-    if outage.ended is None:
+    ended = outage.recovered
+    if ended is None:
         return f"since {began} UTC ({_format_span(now - outage.began)}, ongoing)"
-    return f"{began} to {format_moment(outage.ended, outage.began)} UTC ({_format_span(outage.ended - outage.began)})"
+    return f"{began} to {format_moment(ended, outage.began)} UTC ({_format_span(ended - outage.began)})"
 
 
 def format_moment(at: float, reference: float) -> str:
@@ -135,6 +138,14 @@ def _join(names: Sequence[str], separator: str = ", ") -> str:
     return separator.join(names[:MAX_NAMES]) + more
 
 
+def _describe_packets(episodes: Sequence[Episode]) -> str:
+    if episodes[0].reason == LARGE_PACKETS:
+        return "the link dropped large packets without an ICMP error, and delivered small ones"
+    lost = sum(each.bad for each in episodes)
+    sent = sum(each.sent for each in episodes)
+    return f"{lost / max(1, sent):.1%} of the packets were lost ({lost:,} of {sent:,})"
+
+
 def _describe_failure(outage: Outage, *, has_mesh: bool) -> str:
     first = outage.lowest[0]
     probe = first.series.probe
@@ -174,8 +185,8 @@ def _list_affected(outage: Outage) -> Iterator[str]:
 
 
 def _name_probes(episodes: Sequence[Episode]) -> str:
-    if episodes[0].is_from_proxies:
-        return episodes[0].series.probe
+    if reported := sorted({each.series.probe for each in episodes if each.is_from_proxies}):
+        return " and ".join(reported)
     names = sort_probes(each.series.probe if each.series.probe in LAYERS else each.series.target for each in episodes)
     if 1 < len(names) <= MAX_NAMES:
         return f"{', '.join(names[:-1])} and {names[-1]} probes"
@@ -193,10 +204,12 @@ def _describe_course(outage: Outage, now: float) -> Iterator[str]:
     if outage.ended and (early := [each for each in outage.episodes if each.ended < outage.ended - AFTERMATH_S]):
         repaired = format_moment(max(each.ended for each in early), outage.began)
         yield f"{_name_probes(early)} recovered at {repaired} ({format_paths(early)})"
-    if outage.kind != "down" and (failed := [each for each in outage.side_episodes if each.kind == "down"]):
-        yield f"probes failed in a row for up to {_format_span(max(each.longest_s for each in failed))}"
+    if outage.kind != "down" and (failed := [each for each in outage.all_episodes if each.kind == "down"]):
+        noun = "requests" if failed[0].is_from_proxies else "probes"
+        yield f"{noun} failed in a row for up to {_format_span(max(each.longest_s for each in failed))}"
     if outage.ended and (late := [e for e in outage.episodes if e.ended > outage.ended + e.precision_s + LATE_S]):
-        yield f"{_name_probes(late)} recovered only at {format_moment(outage.until, outage.began)}"
+        repaired = format_moment(outage.ended, outage.began)
+        yield f"{_name_probes(outage.lowest)} recovered at {repaired}, before {_name_probes(late)}"
     if outage.is_cut_off and outage.kind == "slow":
         yield "the latency was still high at the end"
     elif outage.is_cut_off:

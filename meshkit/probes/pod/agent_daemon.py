@@ -99,6 +99,7 @@ class AgentDaemon:
             work["identity"] = self._renew_certificate, RETRY_S
             work["exposures"] = self._exposures.read, RETRY_S
             work["effects"] = lambda: self.outages.read_effects(self._exposures.namespaces), RETRY_S
+            work["imports"] = lambda: self.outages.read_imports(self._exposures.with_proxies), RETRY_S
             work["requests"] = self._read_requests, RETRY_S
         if settings.peers or settings.respond is not None:
             work["peers"] = self._fetch_peer_results, settings.peers_s
@@ -135,7 +136,8 @@ class AgentDaemon:
     def _start_prober(self) -> None:
         identity = self.config.identity.directory if self.config.identity else ""
         self._running = replace(self.schedule, probes=self.schedule.list_current(self._addresses.current))
-        self.prober = Prober(self._running, identity, self._secrets, partial(self._add_results, self.schedule))
+        add_results = partial(self._add_results, self.schedule)
+        self.prober = Prober(self._running, identity, self._secrets, add_results, self.outages.add_train)
         self.prober.start()
 
     def _follow_gateways(self) -> None:

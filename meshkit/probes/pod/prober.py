@@ -19,7 +19,9 @@ from typing import Any
 
 from meshkit.base.pod.log import log_event
 from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.packet_loss import PacketCount
 from meshkit.probes.pod.agent_schedule import ProbeSchedule
+from meshkit.probes.sample import Series
 from meshkit.probes.transport.search_workers import ROOT
 from meshkit.probes.transport.secret_values import Readings, SecretReader
 
@@ -64,18 +66,23 @@ SIDECAR_ADMIN_PORT = 19000
 """Envoy shows the agent's Consul token on this port, where a schedule's checks could read it."""
 
 OnResults = Callable[[Sequence[Summary]], None]
+OnTrain = Callable[[Series, PacketCount], None]
 
 
 class Prober(threading.Thread):
     """Runs the probes of one schedule in a child process, and restarts the child if it ends."""
 
-    def __init__(self, schedule: ProbeSchedule, identity: str, secrets: SecretReader, on_results: OnResults) -> None:
+    def __init__(
+        self, schedule: ProbeSchedule, identity: str, secrets: SecretReader, on_results: OnResults, on_train: OnTrain
+    ) -> None:
         super().__init__(name="prober", daemon=True)
         request = {"probes": schedule.probes, "window_s": WINDOW_S, "identity_directory": identity, "single": True}
         request["private_ports"] = [SIDECAR_ADMIN_PORT] if identity else []
+        request["counts_packets"] = True
         self._input = RunInput(request, partial(secrets.get_readings, schedule.references))
         self._is_needed = bool(schedule.probes)
         self._on_results = on_results
+        self._on_train = on_train
         self._stopping = threading.Event()
         self._process: subprocess.Popen[bytes] | None = None
         self._heard_at = monotonic()
@@ -124,14 +131,19 @@ class Prober(threading.Thread):
             for line in child.stdout or ():
                 self._heard_at = monotonic()
                 self._input.send_update(self._send)
-                answer = json.loads(line)
-                if "error" in answer:
-                    log_event("prober_failed", error=answer["error"])
-                summaries = [Summary.from_json(window) for window in answer.get("windows", ())]
-                for summary, started_at in zip(summaries, answer.get("starts", ()), strict=True):
-                    summary.started_at = started_at
-                self._on_results(summaries)
+                self._pass_on(json.loads(line))
         return child.returncode
+
+    def _pass_on(self, answer: Mapping[str, Any]) -> None:
+        if "error" in answer:
+            log_event("prober_failed", error=answer["error"])
+        elif "train" in answer:
+            self._on_train(Series(**answer["series"]), PacketCount(**answer["train"]))
+        elif "windows" in answer:
+            summaries = [Summary.from_json(window) for window in answer["windows"]]
+            for summary, started_at in zip(summaries, answer["starts"], strict=True):
+                summary.started_at = started_at
+            self._on_results(summaries)
 
     def _send(self, line: bytes) -> None:
         if self._process and self._process.stdin:

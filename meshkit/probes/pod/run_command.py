@@ -15,14 +15,19 @@ import stat
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from time import monotonic, time
 from typing import Any, BinaryIO
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.probes.engine import Engine
+from meshkit.probes.evaluation.connection_layers import NETWORK
 from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.outages.packet_loss import PacketCount
+from meshkit.probes.pod.packet_trains import PacketTrains
 from meshkit.probes.probe import Probe, parse_probe
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.sample import Sample, Series
@@ -47,6 +52,7 @@ class AgentRequest:
     may_repeat: bool = True
     secrets: Readings = field(default_factory=dict, repr=False)
     private_ports: tuple[int, ...] = ()
+    counts_packets: bool = False
 
 
 def parse(line: bytes) -> AgentRequest:
@@ -72,6 +78,7 @@ def parse(line: bytes) -> AgentRequest:
             may_repeat=bool(data.get("may_repeat", True)),
             secrets=dict(data.get("secrets", {})),
             private_ports=tuple(data.get("private_ports", ())),
+            counts_packets=bool(data.get("counts_packets")),
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise UsageError(f"invalid request: {type(error).__name__}") from error
@@ -200,6 +207,8 @@ def _run_probes(request: AgentRequest, resources: ProbeResources, answers: Outpu
     """Run the probes until they are done or the other side closes stdin or stdout. Write a line for each window."""
     collector = Collector(single=request.single)
     updates = InputReader(stdin, resources.secrets)
+    if request.counts_packets:
+        _add_trains(request, resources, answers)
 
     def write_window() -> None:
         summaries = collector.close()
@@ -219,6 +228,18 @@ def _run_probes(request: AgentRequest, resources: ProbeResources, answers: Outpu
     engine.run(request.probes, count=request.count, for_s=request.for_s, stop=must_stop)
     write_window()
     answers.put({"end": True})
+
+
+def _add_trains(request: AgentRequest, resources: ProbeResources, answers: OutputWriter) -> None:
+    """Send trains of packets over the connections of the network probes, and write a line for each train."""
+
+    def write(series: Series, count: PacketCount) -> None:
+        answers.put({"train": count._asdict(), "series": asdict(series)})
+
+    for probe in request.probes:
+        if probe.series.probe == NETWORK and isinstance(probe.target, TcpTarget):
+            trains = PacketTrains(resources.loop, partial(write, probe.series))
+            resources.servers[probe.target.host, probe.target.port].take_over = trains.take
 
 
 def _read_line(descriptor: int) -> bytes:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import socket
 from collections import defaultdict
-from collections.abc import Collection, Generator, Mapping
+from collections.abc import Callable, Collection, Generator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from time import monotonic
@@ -58,6 +58,8 @@ class Server:
     is_reported: bool = False
     settled_at: float = 0.0
     paid_until: float = 0.0
+    take_over: Callable[[Any], None] | None = None
+    """A function that gets the open connections of TCP probes, and closes them."""
 
     def remember(self, protocol: str) -> None:
         """Make all later connections listen."""

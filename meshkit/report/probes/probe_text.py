@@ -321,7 +321,7 @@ def _find_explained(report: ProbeReport, failing: set[Series], shown: set[Series
     above: set[Series] = set()
     for outage in report.outages:
         for each in outage.all_episodes:
-            listed[each.series] += each.bad if each.kind in ("down", "loss") else 0
+            listed[each.series] += each.bad if each.kind in ("down", "loss") and not each.is_of_packets else 0
         lowest = {each.series for each in outage.lowest}
         if lowest <= shown - above:
             above |= {each.series for each in outage.episodes} - lowest

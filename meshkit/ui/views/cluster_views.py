@@ -14,11 +14,12 @@ from typing import NamedTuple
 
 from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
 from meshkit.base.platforms.platform_catalog import get_platform
-from meshkit.diagnosis.health.path_results import MIN_FAILURES, Measurement, Path
+from meshkit.diagnosis.health.path_results import Measurement, Path
 from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.probes.nodes import node_faults
 from meshkit.probes.nodes.node_faults import Fault
 from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.probes.outages.outage_records import Episode
 from meshkit.probes.reasons import REASONS, UNCHECKED
 from meshkit.probes.sample import Series
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period, format_share
@@ -240,15 +241,23 @@ def _describe_target(seen: Overview, series: Series, last: Measurement) -> tuple
         return "?", "no current results"
     if last.reason == UNCHECKED:
         return "?", REASONS[UNCHECKED]
-    if last.failing >= MIN_FAILURES:
-        return "✘", f"fails since {clock(last.since)}: {REASONS.get(last.reason, last.reason)}"
+    episode = seen.lasting.get(series)
+    if episode and episode.kind == "down":
+        return "✘", f"fails since {clock(episode.began)}: {REASONS.get(episode.reason, episode.reason)}"
     unmet = results.value.unmet if results.value else ()
     for each in unmet:
         if each.series == series:
             return "✘", f"misses {each.expectation}: {each.detail}"
-    if last.failing:
-        return "!", f"the last probe failed: {REASONS.get(last.reason, last.reason)}"
-    return ("!", f"{format_share(last.loss)} fail") if last.is_lossy else ("✔", "works")
+    warning = _describe_warning(last, episode)
+    return ("!", warning) if warning else ("✔", "works")
+
+
+def _describe_warning(last: Measurement, episode: Episode | None) -> str:
+    if episode and episode.kind == "slow":
+        return f"slow since {clock(episode.began)}, usually {format_duration(episode.usual_s)}"
+    if episode:
+        return f"{format_share(episode.bad / max(1, episode.sent))} loss since {clock(episode.began)}"
+    return f"the last probe failed: {REASONS.get(last.reason, last.reason)}" if last.failing else ""
 
 
 def _create_target_row(seen: Overview, mark: str, text: str, series: Series, last: Measurement) -> tuple[Content, ...]:

@@ -5,11 +5,13 @@ from graphlib import TopologicalSorter
 
 import pytest
 
+from fakes.outages import create_cut
 from mesh.checks.test_federation_checks import BROKEN, with_consul, with_eks
 from meshkit.base.model.federation_state import LinkState
 from meshkit.diagnosis.health.health_evaluator import CHECKS, evaluate
 from meshkit.diagnosis.health.health_observation import Observation
-from meshkit.diagnosis.health.path_results import AgentResults, Path
+from meshkit.diagnosis.health.path_results import AgentResults
+from meshkit.probes.outages.outage_records import Records
 from meshkit.report import check_output, status_output
 
 LINK = "remote_server_unhealthy"
@@ -31,7 +33,7 @@ def list_causes(state):
 
 @pytest.mark.parametrize("cause", [LINK, "scheduled_probes_failing"])
 def test_cut_link_comes_before_replication(healthy, cause):
-    probed = {"aks": AgentResults({}, {"eks": Path("aks", "eks", "down")})}
+    probed = {"aks": AgentResults({}, Records([create_cut("aks", "eks", 1000.0)]))}
     found = examine(cut(healthy), schedules={} if cause == LINK else probed)
 
     assert list_causes(found) == [(cause, ""), (REPLICATION, cause)]

@@ -2,19 +2,23 @@
 
 import json
 import math
+from collections import defaultdict
 from dataclasses import dataclass, field
+from random import Random
 
 from meshkit.probes.engine import get_offset_s
-from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.outages import outage_texts
 from meshkit.probes.outages.episode_detection import Observation
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Records
 from meshkit.probes.outages.outage_settings import Webhook
+from meshkit.probes.outages.packet_loss import TRAIN_PAUSE_S, LossScore, PacketCount
 from meshkit.probes.pod.outages.outage_ledger import Ledger
 from meshkit.probes.pod.outages.outage_notifications import Sender
 from meshkit.probes.pod.outages.outage_storage import Ongoing
+from meshkit.probes.pod.packet_trains import LONG_TRAIN, SHORT_TRAIN
 from meshkit.probes.probe import Probe, group_labels
 from meshkit.probes.sample import Series
 from meshkit.probes.secret_references import SecretReference
@@ -51,11 +55,46 @@ class Fault:
         return self.began <= at < self.ended and all(name in str(series) for name in self.names) and self.hits()
 
 
-class Simulation:
-    """The agents of all sources of some probes."""
+@dataclass
+class BadLink:
+    """Loses a share of the packets in each direction, or the large ones. Trains and probes both notice that."""
 
-    def __init__(self, probes, *faults, webhook=WEBHOOK):
+    began: float
+    ended: float = math.inf
+    loss: float = 0.0
+    drops_large: bool = False
+    seed: int = 1
+
+    def __post_init__(self):
+        self._random = Random(self.seed)
+
+    def count_lost(self, packets):
+        return sum(self._random.random() < self.loss for _ in range(packets))
+
+    def change(self, series, result):
+        """Return a probe's result. It times out after two losses, and only the network's probes report one."""
+        if series.probe not in LAYERS:
+            return result
+        if self.drops_large and series.probe != NETWORK:
+            return result._replace(reason="timeout_tls")
+        if not self.count_lost(2 if series.probe == NETWORK else 8):
+            return result
+        if self.count_lost(2):
+            return result._replace(reason="timeout_connect")
+        if series.probe == NETWORK:
+            return result._replace(is_resent=True)
+        return result._replace(latency_s=1.0, is_from_kernel=False)
+
+
+class Simulation:
+    """The agents of all sources of some probes. With a ``link``, they also send trains of packets."""
+
+    def __init__(self, probes, *faults, webhook=WEBHOOK, link=None):
         self.faults = faults
+        self.link = link
+        self.packets = 0
+        self._scores = defaultdict(LossScore)
+        self._trains_due = defaultdict(float)
         self.webhook = webhook
         self.now = 0
         self.past = []
@@ -77,6 +116,8 @@ class Simulation:
             while self._running and self._running[0][1].ended <= self._get_time():
                 series, probe = self._running.pop(0)
                 self.ledgers[series.source].recorder.add(series, probe)
+                if self.link and (series.probe, probe.reason) == (NETWORK, "ok"):
+                    self._send_train(series, probe.began)
             for name, ledger in self.ledgers.items():
                 ledger.recorder.set_expectations(self.states)
                 sender = Sender(name, "mesh", "--federation mesh", group_labels(self.probes))
@@ -124,12 +165,28 @@ class Simulation:
     def _get_time(self):
         return START + self.now
 
+    def _send_train(self, series, began):
+        if began < self._trains_due[series]:
+            return
+        self._trains_due[series] = began + TRAIN_PAUSE_S
+        link = self.link if self.link.began <= began - START < self.link.ended else BadLink(0)
+        count = PacketCount(began, SHORT_TRAIN, link.count_lost(SHORT_TRAIN), passes_large=not link.drops_large)
+        if count.lost or self._scores[series].value:
+            # In 4.5 s with a round trip of 70 ms, TCP delivers about this many packets (Mathis et al., 1997).
+            sent = min(LONG_TRAIN, round(64 * 1.2 / math.sqrt(link.loss or 1e-9)))
+            count = PacketCount(began, sent, count.lost + link.count_lost(sent - SHORT_TRAIN))
+        self._scores[series].add(count)
+        self.packets += count.sent
+        self.ledgers[series.source].recorder.add(series, count)
+
     def _start(self, probe):
         at = self.now + (get_offset_s(probe) - self.now) % probe.interval_s
         while at < self.now + STEP_S:
             result = Observation(START + at, START + at + 0.07, "ok", latency_s=0.07, is_from_kernel=True)
             if fault := next((each for each in self.faults if each.applies(probe.series, at)), None):
                 result = result._replace(reason=fault.reason, **fault.result)
+            elif self.link and self.link.began <= at < self.link.ended:
+                result = self.link.change(probe.series, result)
             if result.reason.startswith("timeout"):
                 result = result._replace(ended=result.began + probe.timeout_s)
             yield probe.series, result

@@ -111,7 +111,8 @@ def test_late_layer_keeps_outage_open_and_is_named():
 
     (outage,) = run.run(250).outages
     assert (outage.ended - START, outage.recovered - START) == (pytest.approx(95, abs=5), pytest.approx(205, abs=5))
-    assert "rpc probes recovered only at 14:03:2" in run.lines[2]
+    assert " to 14:03:2" in run.lines[0]
+    assert run.lines[2] == "course: network probes recovered at 14:01:38, before rpc probes"
 
 
 @pytest.mark.parametrize(

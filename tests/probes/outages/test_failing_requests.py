@@ -154,3 +154,21 @@ def test_many_quiet_namespaces_are_read_at_a_limited_rate():
             readings[reading.namespace] += 1
         now += reader.pause_s
     assert readings == dict.fromkeys(names, MAX_RATE)
+
+
+def test_symptoms_of_one_pod_are_one_outage_that_ends_with_the_last():
+    avoided = fail(70, 600, key="avoided_pods", detail="the proxies avoid pod web-7")
+    probe = Fault(60, 100, reason="http_status")
+    run = Traffic(fail(60, 100), avoided, probes=[target("web")], faults=[probe])
+
+    assert [each.severity for each in run.run(110).outages] == ["critical"]
+    assert [(each.severity, each.ended) for each in run.run(590).outages] == [("warning", None)]
+    assert "the proxies avoid pod web-7" in run.lines[0]
+    assert len(run.titles) == 1
+    assert [(each.severity, each.recovered) for each in run.run(1100).outages] == [("critical", START + 600)]
+    assert [title.partition(":")[0] for title in run.titles] == ["Outage", "Resolved"]
+
+
+def test_later_failure_of_all_pods_does_not_hide_in_an_avoided_pod():
+    run = Traffic(fail(20, key="avoided_pods"), fail(300, 400)).run(600)
+    assert [(each.severity, bool(each.ended)) for each in run.outages] == [("warning", False), ("critical", True)]

@@ -7,10 +7,12 @@ that runs later could read neither, so the agent stores both with the outage.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import cache
 from time import time
+from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError
@@ -20,6 +22,7 @@ from meshkit.base.pod.log import ProgramError
 from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.probes.outages.outage_records import Evidence
 from meshkit.probes.outages.outage_settings import Relevance
+from meshkit.probes.outages.target_addresses import get_namespace, is_service
 from meshkit.probes.reasons import format_one_line
 
 # The budget for one namespace in one round: events in a request, requests for events, and requests for pods.
@@ -156,16 +159,57 @@ def _get_time(event: Object) -> float:
 PROXY_URL = "http://meshkit-proxy.{}.svc:9100/routes"
 MAX_NAMESPACES = 10
 PROXY_TIMEOUT_S = 2.0
+SHARED_NAMESPACE = "meshkit-system"
+"""The namespace of the proxies that import ServiceExports."""
+
+
+class Route(NamedTuple):
+    """The clusters to which proxies send the traffic of an import, and those that they can't reach."""
+
+    name: str
+    exposure: str
+    served_by: Sequence[str]
+    unreachable: Sequence[str]
 
 
 def read_effects(cluster: str, namespaces: Sequence[str], destinations: Collection[str]) -> Iterator[Evidence]:
-    """Yield what happens to the exposures that these unreachable destinations serve. Skip silent or older proxies."""
+    """Yield what happens to the exposures that these unreachable destinations serve."""
     for namespace in namespaces[:MAX_NAMESPACES]:
-        with suppress(ProgramError, KeyError, TypeError):
-            page = pod_http.request(PROXY_URL.format(namespace), timeout_s=PROXY_TIMEOUT_S).parse_object("the proxy")
-            for route in page["routes"]:
-                text = f"{route['name']} was unavailable in {cluster}/{namespace}"
-                if route["served_by"]:
-                    text = f"{route['name']} was served by {' and '.join(route['served_by'])}"
-                for destination in set(route["unreachable"]).intersection(destinations):
-                    yield Evidence(cluster, "effect", round(time(), 3), format_one_line(text), destination)
+        for route in _read_routes(namespace):
+            text = f"{route.name} was unavailable in {cluster}/{namespace}"
+            if route.served_by:
+                text = f"{route.name} was served by {' and '.join(route.served_by)}"
+            for destination in set(route.unreachable).intersection(destinations):
+                yield Evidence(cluster, "effect", round(time(), 3), format_one_line(text), destination)
+
+
+def read_servers(cluster: str, namespaces: Collection[str], hosts: Iterable[str]) -> dict[str, list[str]]:
+    """Return the other clusters on which each host depends. Omit hosts that are no imports, or served locally."""
+    read = cache(_read_routes)
+    found = {}
+    for host in hosts:
+        namespace = get_namespace(host)
+        is_export = ".svc.clusterset." in host
+        proxies = SHARED_NAMESPACE if is_export else namespace
+        for route in read(proxies) if proxies in namespaces else ():
+            owner, _, name = route.exposure.partition("/") if is_export else (namespace, "", route.name)
+            if is_service(host, name, [owner]) and cluster not in route.served_by:
+                found[host] = sorted({*route.served_by, *route.unreachable} - {cluster})
+    return found
+
+
+def _read_routes(namespace: str) -> list[Route]:
+    """Return the imports of a namespace, or none if its proxies are silent."""
+    try:
+        page = pod_http.request(PROXY_URL.format(namespace), timeout_s=PROXY_TIMEOUT_S).parse_object("the proxy")
+        return [
+            Route(
+                name=str(each["name"]),
+                exposure=str(each.get("exposure", "")),
+                served_by=list(map(str, each["served_by"])),
+                unreachable=list(map(str, each["unreachable"])),
+            )
+            for each in page["routes"]
+        ]
+    except (ProgramError, KeyError, TypeError):
+        return []

@@ -7,17 +7,20 @@ the reading, storing and sending.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+import math
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from meshkit.probes.evaluation import expect
-from meshkit.probes.evaluation.connection_layers import LAYERS
+from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.outages import outage_grouping
-from meshkit.probes.outages.episode_detection import Observation, SeriesTracker, WindowTracker, confirm_layers
-from meshkit.probes.outages.outage_grouping import get_address
+from meshkit.probes.outages.episode_detection import Observation, SeriesTracker, WindowTracker
 from meshkit.probes.outages.outage_records import Episode, Evidence, Kind, Outage, Records
 from meshkit.probes.outages.outage_settings import RESOLVE_AFTER_S, Webhook
+from meshkit.probes.outages.packet_loss import TRAIN_PAUSE_S, PacketCount
+from meshkit.probes.outages.path_tracking import PathTracker
+from meshkit.probes.outages.target_addresses import get_address
 from meshkit.probes.pod.live_results import STATISTICS_PROBES, STATISTICS_S, ExpectationState, Job
 from meshkit.probes.pod.outages.failing_requests import Reading, RequestTracker
 from meshkit.probes.pod.outages.outage_notifications import Sender, is_over, is_settled
@@ -43,7 +46,7 @@ class Recorder:
         self._intervals: dict[Series, float] = {}
         self._trackers: dict[Series, SeriesTracker] = {}
         self._job_trackers: dict[Series, WindowTracker] = {}
-        self._layers: dict[str, list[SeriesTracker]] = {}
+        self._paths: dict[str, PathTracker] = {}
         self._troubled: dict[Series, float] = {}
         self._followed_at: dict[Series, float] = {}
 
@@ -63,21 +66,30 @@ class Recorder:
             series: WindowTracker(job.schedule.expected.get(series, ()), partial(self._create, series))
             for series, job in of_jobs.items()
         }
-        self._layers = defaultdict(list)
-        for series, tracker in self._trackers.items():
-            if series.probe in LAYERS:
-                self._layers[series.destination].append(tracker)
+        self._set_paths(kept)
         for episode in self.episodes:
             if not episode.is_closed and not episode.is_from_proxies and episode.series not in kept:
                 self._resume(episode)
         self.jobs_until = {str(series): self._add_jobs(series, job) for series, job in of_jobs.items()}
 
-    def add(self, series: Series, probe: Observation) -> None:
-        """Add a probe of the agent."""
-        if tracker := self._trackers.get(series):
-            tracker.add(probe)
-            if tracker.down.streak and series.probe in LAYERS:
-                confirm_layers(self._layers[series.destination])
+    def add(self, series: Series, result: Observation | PacketCount) -> None:
+        """Add a probe of the agent, or the train of packets that followed one."""
+        tracker = self._trackers.get(series)
+        if tracker is None:
+            return
+        if isinstance(result, PacketCount):
+            self._paths[series.destination].add_train(tracker, result)
+        elif series.probe in LAYERS:
+            self._paths[series.destination].add_probe(tracker, result)
+        else:
+            tracker.add(result)
+
+    def may_have_other_cause(self, episode: Episode) -> bool:
+        """Return whether the next probes or trains can still show that a fault of a link explains an episode."""
+        path = self._paths.get(episode.series.destination) if episode.series.probe in LAYERS else None
+        if path:
+            return path.loss.is_suspect and not path.loss.episode
+        return not self._paths.keys().isdisjoint(episode.served_by.split())
 
     def set_expectations(self, states: Sequence[ExpectationState]) -> None:
         """Start and end the episodes of unmet expectations, unless failures, loss or latency explain them."""
@@ -108,6 +120,21 @@ class Recorder:
         for series in {each.series for each in self.episodes if not each.is_closed}:
             if tracker := self._trackers.get(series) or self._job_trackers.get(series):
                 tracker.cut_off_before(self._now())
+        for path in self._paths.values():
+            path.cut_off_before(self._now())
+
+    def _set_paths(self, kept: Collection[Series]) -> None:
+        """Follow the layers' paths. The episodes of packets belong to the series of the network."""
+        before = self._paths
+        self._paths = {}
+        for series in (each for each in self._trackers if each.probe in LAYERS):
+            name = series.destination
+            if name not in self._paths:
+                network = replace(series, probe=NETWORK)
+                new = PathTracker(partial(self._create_for_packets, network))
+                self._paths[name] = before[name] if network in kept else new
+                self._paths[name].layers = []
+            self._paths[name].layers.append(self._trackers[series])
 
     def _begin_unmet(self, state: ExpectationState, now: float) -> Episode | None:
         is_explained = now - self._troubled.get(state.series, 0.0) < self._get_memory_s(state.series)
@@ -137,8 +164,8 @@ class Recorder:
         elif episode.kind == "unmet":
             return
         elif series in self._trackers:
-            self._trackers[series].resume(episode)
-        elif episode.ended or self._job_trackers[series].episode:  # the entry has become a CronJob
+            (self._paths[series.destination] if episode.is_of_packets else self._trackers[series]).resume(episode)
+        elif episode.ended or episode.is_of_packets or self._job_trackers[series].episode:  # now a CronJob's entry
             episode.cut_off()
         else:
             self._job_trackers[series].resume(episode)
@@ -167,12 +194,20 @@ class Recorder:
         self.episodes.append(episode)
         return episode
 
+    def _create_for_packets(self, series: Series, kind: Kind, began: float) -> Episode:
+        episode = self._create(series, kind, began)
+        episode.is_of_packets = True
+        episode.precision_s *= math.ceil(TRAIN_PAUSE_S / episode.precision_s)
+        return episode
+
 
 RECENT_S = 1800.0
 """The time for which a change can still become the coincidence of a new outage."""
 MAX_NEW_EVIDENCE = 30
 MAX_CLOSED = 1000
 """The number of closed episodes that can wait for the ends of their outages."""
+CAUSE_S = 30.0
+"""The time for which a message can wait for a fault of a link. The default schedule shows one within that time."""
 EVIDENCE_S = outage_grouping.AFTER_S + 15.0
 """The time after an outage's start in which the agent looks for coincidences."""
 
@@ -187,6 +222,7 @@ class Ledger:
         self._requests = RequestTracker(stored.records.episodes, now)
         self._evidence = {*stored.records.evidence, *changes}
         self._now = now
+        self._taken = {each.key for each in stored.records.episodes}
         self._outages = self._find_outages()
 
     @property
@@ -205,6 +241,13 @@ class Ledger:
         """The clusters to which a layer is down, with the start of the latest such episode."""
         failing = (each for each in self.recorder.episodes if each.kind == "down" and not each.ended)
         return {each.series.destination: each.began for each in failing if each.series.probe in LAYERS}
+
+    def take_new_targets(self) -> list[Episode]:
+        """Return the episodes of the user's own probes that no earlier call has returned."""
+        own = [each for each in self.recorder.episodes if each.series.probe not in LAYERS and not each.is_from_proxies]
+        new = [each for each in own if each.key not in self._taken]
+        self._taken = {each.key for each in own}
+        return new
 
     def add_reading(self, source: str, reading: Reading) -> None:
         """Add what the proxies of a namespace report."""
@@ -233,7 +276,7 @@ class Ledger:
             if webhook.format == "alertmanager":
                 outages = [part for each in outages for part in sender.split(each)]
             for outage in outages:
-                if is_settled(outage, now) and (webhook.warnings or outage.severity == "critical"):
+                if self._is_due(outage, now) and (webhook.warnings or outage.severity == "critical"):
                     self.notifier.announce(outage, sender, now)
             self.notifier.resolve(outages, resolve_after_s, sender, now)
         over: list[Outage] = []
@@ -242,6 +285,11 @@ class Ledger:
             (over if is_over(outage, outages, resolve_after_s, now) else remaining).append(outage)
         self._outages = remaining
         return self._remove(over, now)
+
+    def _is_due(self, outage: Outage, now: float) -> bool:
+        """Return whether other symptoms of an outage's fault have had the time to show."""
+        is_new = 0 <= now - min(each.noticed for each in outage.episodes) < CAUSE_S
+        return is_settled(outage, now) and not (is_new and any(map(self.recorder.may_have_other_cause, outage.lowest)))
 
     def _find_outages(self) -> list[Outage]:
         return outage_grouping.find_outages(Records(self.recorder.episodes, list(self._evidence)))

@@ -22,12 +22,13 @@ from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import Observation
 from meshkit.probes.outages.outage_records import Records
 from meshkit.probes.outages.outage_settings import OutageSettings, Webhook
+from meshkit.probes.outages.packet_loss import PacketCount
 from meshkit.probes.pod import agent_config, agent_schedule
 from meshkit.probes.pod.agent_schedule import ProbeSchedule
 from meshkit.probes.pod.config_map_client import ConfigMapClient
 from meshkit.probes.pod.live_results import ExpectationState, Job, merge_labels
 from meshkit.probes.pod.outages.failing_requests import ProxyReader
-from meshkit.probes.pod.outages.outage_evidence import ChangeReader, read_effects
+from meshkit.probes.pod.outages.outage_evidence import ChangeReader, read_effects, read_servers
 from meshkit.probes.pod.outages.outage_ledger import RECENT_S, Ledger
 from meshkit.probes.pod.outages.outage_notifications import Message, Receiver, RejectedError, Sender
 from meshkit.probes.pod.outages.outage_storage import OutageStorage
@@ -66,7 +67,7 @@ class OutageTasks:
         self._storage = OutageStorage(settings.kubernetes, api)
         self._changes = ChangeReader(settings.source, api.read_path)
         self._proxies = ProxyReader(monotonic)
-        self._unread: deque[tuple[Series, Observation]] = deque(maxlen=MAX_UNREAD)
+        self._unread: deque[tuple[Series, Observation | PacketCount]] = deque(maxlen=MAX_UNREAD)
         self._lock = threading.Lock()
         self._saving = threading.Lock()
         self._ledger: Ledger | None = None
@@ -79,6 +80,10 @@ class OutageTasks:
     def add(self, results: Sequence[Summary]) -> None:
         """Add summaries of single probes."""
         self._unread.extend((each.series, _observe(each)) for each in results if each.sent)
+
+    def add_train(self, series: Series, count: PacketCount) -> None:
+        """Add the result of a train of packets."""
+        self._unread.append((series, count))
 
     def record(
         self, schedule: ProbeSchedule, jobs: Sequence[Job], list_states: Callable[[], Sequence[ExpectationState]]
@@ -138,6 +143,18 @@ class OutageTasks:
             found = list(read_effects(self._config.source, namespaces, unreachable))
             with self._lock:
                 self._ledger.add_evidence(found)
+        return TICK_S
+
+    def read_imports(self, namespaces: Sequence[str]) -> float:
+        """Record which other clusters serve the targets of new episodes, if proxies in these namespaces import them."""
+        if self._ledger is None:
+            return TICK_S
+        with self._lock:
+            episodes = self._ledger.take_new_targets()
+        servers = read_servers(self._config.source, namespaces, {each.host for each in episodes})
+        with self._lock:
+            for each in episodes:
+                each.served_by = " ".join(servers.get(each.host, ()))
         return TICK_S
 
     def read_requests(self, namespaces: Sequence[str]) -> float:

@@ -330,7 +330,8 @@ class PageServer(Server):
             destinations = describe_import(snapshot, port).items()
             served_by = [name for name, each in destinations if each["weight"] and each["state"] == READY]
             unreachable = [name for name, each in destinations if each["state"] == UNREACHABLE]
-            routes.append({"name": port["hostname"], "served_by": served_by, "unreachable": unreachable})
+            names = {"name": port["hostname"], "exposure": port["exposure"]}
+            routes.append(names | {"served_by": served_by, "unreachable": unreachable})
         return create_json_page({"routes": routes})
 
     def _get_reach(self, _query: Query) -> Page:
