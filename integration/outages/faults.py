@@ -17,13 +17,14 @@ DROP = ("-j", "DROP")
 
 
 class Kind(NamedTuple):
-    """A fault in one cluster, the entry that probes it, and the right outage."""
+    """A fault in one cluster, the entry that probes it, and the right outage. It can lie ``within`` another one."""
 
     run: Callable
     entry: str
     layer: str
     kind: str = "down"
     shortest_s: float = 15
+    within: str = ""
 
 
 def cut(**options):
@@ -46,7 +47,8 @@ def change_link(**values):
             wan.set_link(*world.clusters.values(), wan.LinkChange(**values))
             yield
         finally:
-            wan.set_link(*world.clusters.values(), wan.LinkChange(delay_s=DELAY_S, loss=0.0))
+            usual = wan.LinkChange(delay_s=DELAY_S, loss=0.0, mtu=1500, mtu_blackhole=False)
+            wan.set_link(*world.clusters.values(), usual)
 
     return run
 
@@ -89,6 +91,12 @@ KINDS = {
     "link_cut_one_way": Kind(cut(one_way=True), "clouds", "network"),
     "link_slow": Kind(change_link(delay_s=0.12), "clouds", "network", "slow"),
     "link_lossy": Kind(change_link(loss=0.25), "clouds", "network", "loss", shortest_s=60),
+    "link_loses_5_percent": Kind(change_link(loss=0.05), "clouds", "network", "loss", shortest_s=60),
+    "link_loses_1_percent": Kind(change_link(loss=0.01), "clouds", "network", "loss", shortest_s=120),
+    "link_drops_large_packets": Kind(change_link(mtu=1300, mtu_blackhole=True), "clouds", "network", shortest_s=30),
+    "link_cut_during_loss": Kind(cut(), "clouds", "network", within="link_loses_5_percent"),
+    "link_cut_during_delay": Kind(cut(), "clouds", "network", within="link_slow"),
+    "servers_refuse_during_loss": Kind(block_servers, "clouds", "rpc", within="link_loses_5_percent"),
     "gateway_refuses": Kind(block_gateway, "clouds", "network"),
     "sidecar_unreachable": Kind(block(NAMESPACE, PROBE_SELECTOR, 20000, DROP), "clouds", "gateway"),
     "servers_refuse": Kind(block_servers, "clouds", "rpc"),

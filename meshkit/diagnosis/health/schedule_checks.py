@@ -194,19 +194,20 @@ UNMET = Check[Observation](
     needs="cluster",
     applies=_has_schedules,
 )
+DEGRADED = Check[Observation](
+    code="scheduled_probes_degraded",
+    category="probes",
+    fact="the agents record no ongoing loss or unusual latency",
+    fix=RESULTS,
+    detect=_find_degraded,
+    needs="cluster",
+    severity="warning",
+    applies=_has_schedules,
+)
 CHECKS = (
     FAILING,
     UNMET,
-    Check[Observation](
-        code="scheduled_probes_degraded",
-        category="probes",
-        fact="the agents record no ongoing loss or unusual latency",
-        fix=RESULTS,
-        detect=_find_degraded,
-        needs="cluster",
-        severity="warning",
-        applies=_has_schedules,
-    ),
+    DEGRADED,
     Check[Observation](
         code="scheduled_probes_waiting",
         category="probes",
