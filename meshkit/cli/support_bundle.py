@@ -30,11 +30,11 @@ def support_bundle(
         ),
     ] = None,
     since: Annotated[
-        str, typer.Option(metavar="TIME", help="Maximum age of logs and events, such as 30m or 24h.")
+        str, typer.Option(metavar="TIME", help="Maximum age of logs, events and requests, such as 30m or 24h.")
     ] = "1h",
     federation: ExistingFederation,
 ) -> None:
-    """Collect status, checks, probe results, objects, events, logs and versions in one archive.
+    """Collect status, checks, probe results, failed requests, objects, events, logs and versions in one archive.
 
     The command changes nothing. The archive contains no Secrets, and meshkit redacts their values everywhere else.
     index.html lists all files, redactions and missing data. Review the archive before you share it.

@@ -1,7 +1,8 @@
 """Create the reports and the index page of a support bundle.
 
-The reports are the output of ``status``, ``check`` and ``check --deep``, and the results of scheduled probes. The index
-shows the problems and lists the files, so that a reader without access to the clusters knows where to start.
+The reports are the output of ``status``, ``check`` and ``check --deep``, the results of scheduled probes, and the
+recorded requests. The index shows the problems and lists the files, so that a reader without access to the clusters
+knows where to start.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ from typing import Any
 
 from meshkit.base.model.federation_state import WORST_FIRST
 from meshkit.diagnosis.support.bundle_content import Bundle, File
-from meshkit.report import check_output, probes, status_output, trace_output
+from meshkit.report import check_output, probes, status_output, trace_output, traffic_output
 from meshkit.report.formatting import count, format_period
 from meshkit.report.html.markup import Markup, badge, bullets, facts, finding, findings, render_page, section, tag
 from meshkit.report.html.probe_page import as_html
 
 
 def create_reports(bundle: Bundle) -> Iterator[File]:
-    """Yield the output of ``status``, ``check`` and ``check --deep``, and the results of scheduled probes, as files."""
+    """Yield the output of ``status``, ``check`` and ``check --deep``, the probes' results and the requests as files."""
     if bundle.state:
         yield File("status.json", "output of meshkit status", _json(status_output.as_json(bundle.state)))
         yield File("checks.txt", "output of meshkit check", check_output.as_text(bundle.state.checks) + "\n")
@@ -37,6 +38,9 @@ def create_reports(bundle: Bundle) -> Iterator[File]:
     if bundle.outcome:
         yield File("probes.html", "results of scheduled probes", as_html(bundle.outcome))
         yield File("probes.json", "results of scheduled probes as data", _json(probes.as_json(bundle.outcome)))
+    if bundle.requests:
+        title = "output of meshkit traffic --requests, without URL paths"
+        yield File("requests.json", title, _json(traffic_output.requests_as_json(bundle.requests)))
 
 
 def _json(value: Any) -> str:

@@ -18,6 +18,8 @@ from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation_state import LostNode
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.health.exposure_checks import CHECKS as EXPOSURE_CHECKS
+from meshkit.diagnosis.support import bundle_collection
+from meshkit.diagnosis.support.bundle_content import Redactor
 from meshkit.diagnosis.trace.common.consul_catalog import Rule
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.engine.trace_result import PathService
@@ -420,6 +422,31 @@ def test_bundle_has_proxies_and_deep_check_but_no_configuration_of_envoy(shop, t
     assert "application_refuses" in files["doctor.txt"]
     assert any(name.startswith("proxies/eks/shop/status/") for name in files)
     assert not any("config_dump" in name and PROXY in name for name in files)
+
+
+def record_failure(shop, **fields):
+    entry = {"key": "api.8080", "side": "calling", "at": 1.7e9, "duration_s": 0.1, "age_s": 5, "datacenter": "eks"}
+    failed = entry | {"outcome": "failed", "stage": "application", "status": 500} | fields
+    shop.pages["/requests"] = {"complete_s": 60, "requests": [entry, *[failed] * 20]}
+
+
+def test_bundle_has_recorded_requests_without_paths_and_secrets(shop, tmp_path):
+    record_failure(shop, method="GET", path="/users/jane@example.com", reason="password=canary-4711-canary")
+    listed = json.loads(shop.run("traffic --requests -o json", None).out)["requests"]
+    files = read_archive(shop.run(f"support-bundle --write {tmp_path}/bundle.tar.gz"))
+    bundled = json.loads(files["requests.json"])["requests"]
+    assert {each["path"] for each in listed} == {"/users/jane@example.com"}
+    assert [each | {"reason": ""} for each in bundled] == [each | {"reason": "", "path": None} for each in listed]
+    assert [name for name, text in files.items() if "jane" in text or "canary-4711" in text] == []
+
+
+def test_bundle_omits_the_requests_of_a_cluster_whose_secrets_are_unknown(shop, tmp_path, monkeypatch):
+    record_failure(shop)
+    monkeypatch.setattr(bundle_collection, "create_redactor", lambda _: (Redactor({}), {"eks": "permission denied"}))
+    files = read_archive(shop.run(f"support-bundle --write {tmp_path}/bundle.tar.gz"))
+    document = json.loads(files["requests.json"])
+    assert (document["requests"], list(document["missing"])) == ([], ["eks/shop"])
+    assert "requests of eks/shop" in files["index.html"]
 
 
 def test_all_codes_have_pages(meshkit):

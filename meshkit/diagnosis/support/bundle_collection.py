@@ -37,6 +37,7 @@ from meshkit.clusters.concurrent_calls import call_each
 from meshkit.diagnosis.health import federation_issues, health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.support.bundle_content import Bundle, File, Redactor, UnavailableItem
+from meshkit.diagnosis.support.bundle_requests import read_requests
 from meshkit.mesh.consul import envoy_admin
 from meshkit.mesh.consul.capabilities import API_GATEWAYS
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE
@@ -90,6 +91,10 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
     outcome = _call_or_report(
         gaps, "probes", lambda: scheduled_results.collect_results(context, context.federation.name, since_s)
     )
+    context.observe(Progress(TASK, "reading recorded requests"))
+    requests = _call_or_report(gaps, "requests", lambda: read_requests(context, since_s, unlisted))
+    if requests:
+        gaps += [UnavailableItem(f"requests of {place}", why) for place, why in requests.missing.items()]
     context.observe(Progress(TASK, "reading objects, events and logs"))
     listed = [dc for dc in context.federation.datacenters if dc.name not in unlisted]
     found = context.each(lambda dc: list(_read_datacenter(context, dc, since_s)), listed)
@@ -103,6 +108,7 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
         outcome=outcome,
         files=tuple(part for part in parts if isinstance(part, File)),
         gaps=(*gaps, *(part for part in parts if isinstance(part, UnavailableItem))),
+        requests=requests,
     )
 
 

@@ -17,6 +17,7 @@ from meshkit.base.model.federation_state import FederationState
 from meshkit.base.redaction import KnownSecrets
 from meshkit.diagnosis.trace.issues import DoctorReport
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.services.expose.requests.request_listing import RequestReport
 
 
 @dataclass(frozen=True)
@@ -48,6 +49,7 @@ class Bundle:
     outcome: ProbeReport | None
     files: tuple[File, ...]
     gaps: tuple[UnavailableItem, ...]
+    requests: RequestReport | None = None
 
 
 class Redactor:
