@@ -103,6 +103,9 @@ def test_failing_requests_of_a_caller_are_an_outage_with_two_messages(world):
     assert (first["status"], last["status"]) == ("firing", "resolved")
     assert "status 503" in first["annotations"]["description"]
     assert first["annotations"]["command"].startswith(f"meshkit traffic {SHOP}/both --requests")
+    budgets = json.loads(world.probe("results", "--slo=99.9", "-o", "json", check=False).stdout)["slo"]
+    (real,) = [each for each in budgets if (each["service"], each["probe"]) == (f"{SHOP}/both", "real requests")]
+    assert (real["from"], real["counted"], real["is_met"]) == (FIRST, 100, False)
 
 
 def test_destroy_deletes_roles_in_other_namespaces(world):

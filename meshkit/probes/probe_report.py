@@ -63,6 +63,8 @@ class ProbeReport:
     budgets: tuple[Budget, ...] = ()
     outages: tuple[Outage, ...] = ()
     """The outages of a schedule, oldest first."""
+    request_windows: tuple[Summary, ...] = ()
+    """The counts of real requests, which only error budgets use."""
 
     def __post_init__(self) -> None:
         # Expectations are added in several steps, and a later one can allow the failures.
@@ -128,10 +130,11 @@ class ProbeReport:
 
     @cached_property
     def failing_requests(self) -> tuple[Episode, ...]:
-        """The critical episodes of real requests that still last. With an objective, only the probes count."""
+        """The critical episodes of real requests that still last. An error budget decides instead, if there is one."""
         episodes = (each for outage in self.outages for each in outage.all_episodes if not each.ended)
-        failing = tuple(each for each in episodes if (each.series.probe, each.kind) == (REQUESTS, "down"))
-        return () if self.budgets else failing
+        failing = (each for each in episodes if (each.series.probe, each.kind) == (REQUESTS, "down"))
+        counted = {(each.series.source, each.series.service) for each in self.budgets if each.series.probe == REQUESTS}
+        return tuple(each for each in failing if (each.series.source, each.series.service) not in counted)
 
     @property
     def silent(self) -> tuple[Series, ...]:

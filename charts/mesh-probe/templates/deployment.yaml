@@ -110,6 +110,11 @@ spec:
           image: {{ .Values.imagePython }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
           command: [python3, /agent/agent.zip, serve, --config, /config/agent.json]
+          {{- if .Values.mesh }}
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+          {{- end }}
           ports:
             - {name: agent, containerPort: {{ include "probe.agentPort" . }}}
           {{- if not .Values.mesh }}

@@ -22,7 +22,9 @@ def results(
     ] = SINCE,
     slo: Annotated[
         str | None,
-        typer.Option(metavar="PERCENT", help="Objective for the share of successful probes, such as 99.9."),
+        typer.Option(
+            metavar="PERCENT", help="Objective for the share of successful probes and real requests, such as 99.9."
+        ),
     ] = None,
     by: By = None,
     details: Details = False,
@@ -39,8 +41,9 @@ def results(
     one source and one destination. The exit code is 3 if a datacenter is unreachable. That datacenter's agents keep
     their results, so you can read them later.
 
-    --slo shows the availability, the remaining error budget and the time that wasn't measured. If the availability is
-    below the objective, the exit code is 1.
+    --slo shows the availability, the remaining error budget and the time that wasn't measured. It does so for each
+    probe, and for the real requests from each cluster to each exposure or export. If an availability is below the
+    objective, the exit code is 1.
 
     --by shows the latest results of a schedule that probes from every node.
 

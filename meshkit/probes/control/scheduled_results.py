@@ -30,7 +30,7 @@ from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import estimate_episodes
 from meshkit.probes.outages.outage_grouping import find_outages
-from meshkit.probes.outages.outage_records import Episode, Records
+from meshkit.probes.outages.outage_records import REQUESTS, Episode, Records
 from meshkit.probes.pod import result_store
 from meshkit.probes.pod.outages import outage_storage
 from meshkit.probes.pod.result_store import DAMAGE, read_results
@@ -89,7 +89,7 @@ def _list_problems(page: Mapping[str, Any]) -> Iterator[str]:
     for namespace, why in page["unread_namespaces"].items():
         yield f"outages can lack changes in namespace {namespace}: {why}"
     for namespace, why in page["unread_proxies"].items():
-        yield f"outages can lack the failing requests in namespace {namespace}: {why}"
+        yield f"outages and error budgets can lack the requests in namespace {namespace}: {why}"
 
 
 JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"
@@ -112,9 +112,14 @@ class _ClusterResults:
     recorded: Recorded = field(default_factory=Recorded)
 
     @property
+    def probe_windows(self) -> list[Summary]:
+        """The windows without the counts of real requests."""
+        return [each for each in self.windows if each.series.probe != REQUESTS]
+
+    @property
     def estimates(self) -> list[Episode]:
         """The episodes in those windows that have no records. Only those of an agent without records can last."""
-        earlier = (each for each in self.windows if each.begin + each.width_s <= self.recorded.since)
+        earlier = (each for each in self.probe_windows if each.begin + each.width_s <= self.recorded.since)
         now = time.time() if self.recorded.since == math.inf else math.inf
         return estimate_episodes(earlier, self.expected, self.intervals, now)
 
@@ -124,7 +129,7 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
     since = time.time() - since_s
     gathered = session.each(lambda cluster: _read_cluster(session, cluster, since))
     denials.require_none((f"the results of {name}", part.missing) for name, part in gathered.items())
-    windows = [summary for part in gathered.values() for summary in part.windows]
+    windows = [summary for part in gathered.values() for summary in part.probe_windows]
     report = agent_runs.create_report(
         title,
         windows,
@@ -140,7 +145,10 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
     intervals = {series: each for part in gathered.values() for series, each in part.intervals.items()}
     records = [each for part in gathered.values() for each in (part.recorded.records, Records(part.estimates))]
     outages = tuple(find_outages(Records.join(records), since))
-    return replace(report, ended=since + since_s, period_s=since_s, intervals=intervals, outages=outages)
+    requests = tuple(each for part in gathered.values() for each in part.windows if each.series.probe == REQUESTS)
+    return replace(
+        report, ended=since + since_s, period_s=since_s, intervals=intervals, outages=outages, request_windows=requests
+    )
 
 
 def read_outages(session: AnySession, cluster: Cluster, since: float) -> tuple[Records, Records]:
@@ -187,7 +195,7 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
         part.recorded = read_stored_records(session, cluster)
         raise
     try:
-        answer = ask(f"/results?since={since:.3f}")
+        answer = ask(f"/results?since={since:.3f}&requests=true")
     except ForbiddenError as error:
         _read_without_agent(session, cluster, since, part, error)
         return
@@ -208,7 +216,7 @@ def _read_without_agent(
     """Add what a running agent has stored, with its age. Raise ``error`` if a schedule's newer results are hidden."""
     part.windows = _read_stored(session, cluster, since, part.notes)
     part.recorded = read_stored_records(session, cluster, is_running=True)
-    age_s = time.time() - max((each.begin + each.width_s for each in part.windows), default=-math.inf)
+    age_s = time.time() - max((each.begin + each.width_s for each in part.probe_windows), default=-math.inf)
     schedule = schedule_release.read_schedule(session, cluster)
     if schedule and age_s > STORED_AGE_S + min(schedule.intervals.values(), default=0):
         raise error

@@ -20,17 +20,22 @@ MAX_PERCENT = 100.0
 
 @dataclass(frozen=True)
 class Budget:
-    """The error budget of a series. ``counted`` excludes probes that failed because of the agent itself."""
+    """The error budget of a probe, or of the real requests to an exposure.
+
+    ``counted`` excludes probes that failed because of the agent itself. ``resent`` counts probes that succeeded after a
+    lost packet. They are part of the loss, but use no budget.
+    """
 
     series: Series
     percent: float
     counted: int
     failed: int
     unmeasured_s: float
+    resent: int = 0
 
     @property
     def availability(self) -> float | None:
-        """Share of probes with the expected result, or None without probes."""
+        """Share of probes or requests with the expected result, or None without any."""
         return 1 - self.failed / self.counted if self.counted else None
 
     @property

@@ -35,6 +35,7 @@ from meshkit.base.pod.pod_server import Page, Server, create_json_page, create_s
 from meshkit.base.pod.pod_tasks import count_failures, log_failure
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.outage_records import REQUESTS
 from meshkit.probes.pod import agent_config, agent_metrics, agent_responder, mesh_certificate, peer_results
 from meshkit.probes.pod.agent_config import Config
 from meshkit.probes.pod.agent_metrics import add_user_labels
@@ -42,11 +43,13 @@ from meshkit.probes.pod.agent_schedule import AddressSource, ProbeSchedule, Sche
 from meshkit.probes.pod.config_map_client import ConfigMapClient
 from meshkit.probes.pod.expected_exposures import ExpectedExposures
 from meshkit.probes.pod.live_results import ExpectationState, JobSource, LiveResults, merge_labels
+from meshkit.probes.pod.outages.failing_requests import Reading
 from meshkit.probes.pod.outages.outage_tasks import OFTEN_S, TICK_S, OutageTasks
 from meshkit.probes.pod.peer_results import PeerResults
 from meshkit.probes.pod.periodic_tasks import PeriodicTask, lower_priority
 from meshkit.probes.pod.prober import Prober
 from meshkit.probes.pod.recent_results import COLUMNS
+from meshkit.probes.pod.request_counter import RequestCounter
 from meshkit.probes.pod.result_store import History, OpenWindow, get_end
 from meshkit.probes.sample import Series
 from meshkit.probes.transport.secret_values import SecretReader
@@ -76,6 +79,7 @@ class AgentDaemon:
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._exposures = ExpectedExposures(api, settings.source)
+        self._requests = RequestCounter(settings.source, monotonic, self._exposures.is_called)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
         self._addresses = AddressSource(api, data)
         self._jobs = JobSource(settings.kubernetes, api)
@@ -194,7 +198,14 @@ class AgentDaemon:
 
     def _read_requests(self) -> float:
         has_schedule = self.schedule.probes or self.live.jobs
-        return self.outages.read_requests(self._exposures.with_proxies if has_schedule else ())
+        namespaces = self._exposures.with_proxies if has_schedule else []
+        self._requests.set_namespaces(namespaces)
+        return self.outages.read_requests(namespaces, self._count_requests)
+
+    def _count_requests(self, reading: Reading) -> None:
+        summaries = self._requests.add(reading)
+        with self.lock:
+            self.window.add(summaries)
 
     def _list_states(self) -> list[ExpectationState]:
         with self.lock:
@@ -374,11 +385,11 @@ class Pages:
     def results(self, query: Mapping[str, str]) -> Page:
         """Return summaries that end after ``since`` (Unix seconds), including the open window.
 
-        ``to`` and ``probe`` select a destination and a probe name.
+        ``to`` and ``probe`` select a destination and a probe name. ``requests`` adds the counts of real requests.
         """
         since = _parse_since(query.get("since", "0"))
         wanted = {key: query[name] for name, key in (("to", "destination"), ("probe", "probe")) if name in query}
-        return Page(HTTPStatus.OK, "application/json", self._results(since, wanted))
+        return Page(HTTPStatus.OK, "application/json", self._results(since, wanted, has_requests="requests" in query))
 
     def outages(self, query: Mapping[str, str]) -> Page:
         """Return the records of the outages after ``since``. A starting agent has none yet.
@@ -446,7 +457,7 @@ class Pages:
     def _describe_webhook(self) -> dict[str, Any]:
         return self._agent.outages.describe_webhook(self._agent.tasks["webhook"].failure)
 
-    def _results(self, since: float, wanted: Mapping[str, str]) -> Iterator[bytes]:
+    def _results(self, since: float, wanted: Mapping[str, str], *, has_requests: bool) -> Iterator[bytes]:
         with self._agent.lock:
             still_open = [summary.as_json() for summary in self._agent.window.get_summaries()]
             head: dict[str, object] = {
@@ -459,7 +470,7 @@ class Pages:
         separator = b""
         for windows in (self._agent.store.since(since, time()), still_open):
             for data in windows:
-                if wanted.items() <= data["series"].items():
+                if wanted.items() <= data["series"].items() and (has_requests or data["series"]["probe"] != REQUESTS):
                     yield separator + json.dumps(data).encode()
                     separator = b",\n"
         yield b"]}\n"

@@ -15,6 +15,8 @@ IMPORTS_KEY = "imports.json"
 NAMESPACES_KEY = "config.json"
 SELECTOR = "meshkit.dev/proxy=true"
 INTERVAL_S = 10.0
+SHARED_NAMESPACE = "meshkit-system"
+"""The namespace of the proxies for exports, which the ConfigMap doesn't list."""
 
 
 class ExpectedExposures:
@@ -34,14 +36,7 @@ class ExpectedExposures:
             entries = json.loads(found[0]["data"].get(IMPORTS_KEY, "[]")) if found else []
             index = json.loads(found[0]["data"].get(NAMESPACES_KEY, "{}")) if found else {}
             self.with_proxies = list(map(str, dict(index).get("namespaces", ())))
-            self._labels = [
-                (
-                    ("src_cluster", self._source),
-                    ("src_namespace", str(e["namespace"])),
-                    ("exposure", str(e["exposure"])),
-                )
-                for e in entries
-            ]
+            self._labels = [self._create_labels(str(each["namespace"]), str(each["exposure"])) for each in entries]
         except (ValueError, LookupError, TypeError) as error:
             raise MeshkitError(f"ConfigMap {INDEX} is damaged") from error
         return INTERVAL_S
@@ -50,6 +45,13 @@ class ExpectedExposures:
     def namespaces(self) -> list[str]:
         """The namespaces that call exposures."""
         return sorted({dict(labels)["src_namespace"] for labels in self._labels})
+
+    def is_called(self, namespace: str, exposure: str) -> bool:
+        """Return whether the proxies of a namespace can have requests to an exposure or export."""
+        return namespace == SHARED_NAMESPACE or self._create_labels(namespace, exposure) in self._labels
+
+    def _create_labels(self, namespace: str, exposure: str) -> Labels:
+        return ("src_cluster", self._source), ("src_namespace", namespace), ("exposure", exposure)
 
     def create_family(self) -> MetricFamily:
         """Return the metric."""

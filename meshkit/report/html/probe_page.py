@@ -145,6 +145,8 @@ def _method(report: ProbeReport) -> Markup:
         "probe the target and none reaches it, the target is down.",
         "Light in fiber": "Minimum possible round-trip time between the regions.",
     }
+    if report.budgets:
+        terms["Availability"] = "Share of probes or real requests that succeeded, including resent probes."
     if report.links and not report.federation:
         terms["Layer network"] = "TCP connection to the agent in the other cluster."
     elif report.links:

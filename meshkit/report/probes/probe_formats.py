@@ -65,6 +65,7 @@ def _budget(budget: Budget, period_s: float) -> dict[str, Any]:
         "availability": budget.availability,
         "counted": budget.counted,
         "failed": budget.failed,
+        "resent": budget.resent,
         "budget_left": budget.remaining,
         "period_s": period_s,
         "unmeasured_s": round(budget.unmeasured_s, 1),

@@ -2,7 +2,7 @@
 
 The table of series has every measurement, and the table of links compares the layers between two datacenters. The
 matrix has a row for each source and a column for each destination, and shows only a pair's most important series.
-With an objective, a further table has the error budgets.
+With an objective, a further table has the error budgets of the probes and of the real requests.
 
 The notes below the tables name unmet expectations, unreachable targets and missing data, most severe first. They end
 with a summary.
@@ -17,6 +17,7 @@ from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, N
 from meshkit.probes.evaluation.expect import REFUSED, Verdict
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.evaluation.slo import Budget
+from meshkit.probes.outages.outage_records import REQUESTS
 from meshkit.probes.outages.outage_texts import format_paths
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
 from meshkit.probes.reasons import (
@@ -132,13 +133,19 @@ def _row(summary: Summary, report: ProbeReport) -> tuple[str, ...]:
         mark_agent(series.source, report),
         *map(format_one_line, (series.destination, series.service, series.probe)),
         str(summary.sent),
-        REFUSED if refused else format_share(summary.loss),
+        REFUSED if refused else _format_loss(summary),
         format_interval(*summary.loss_interval) if summary.sent and not refused else NOTHING,
         *(format_duration(summary.latency.quantile(q)) for q in QUANTILES.values()),
         format_duration(summary.jitter_s),
         get_clock(summary),
         format_error(summary.rtt_error_s if summary.latency_of == "rtt" else 0.0),
     )
+
+
+def _format_loss(summary: Summary) -> str:
+    """Return the loss, with its parts if it includes probes that succeeded."""
+    parts = f" ({summary.failed:,} failed, {summary.resent:,} resent)" if summary.resent else ""
+    return format_share(summary.loss) + parts
 
 
 CORNER = "FROM \\ TO"
@@ -180,17 +187,18 @@ def _describe(link: Link) -> str:
     return format_duration(main.median_s) + (f" ! {format_share(loss)}" if loss else "")
 
 
-BUDGET_COLUMNS = ("from", "to", "probe", "availability", "failed", "budget left", "not measured")
+BUDGET_COLUMNS = ("from", "to", "probe", "availability", "failed", "resent", "budget left", "not measured")
 _STEPS = 100_000
 
 
 def as_budget_table(report: ProbeReport) -> Table:
-    """Return a row for each series."""
+    """Return a row for each probe, and for the real requests from each cluster to each exposure or export."""
     rows = [
         (
             *map(format_one_line, (each.series.source, each.series.target, each.series.probe)),
             format_availability(each),
             f"{each.failed:,} of {each.counted:,}",
+            NOTHING if each.series.probe == REQUESTS else f"{each.resent:,}",
             _format_remaining(each),
             f"{format_period(each.unmeasured_s)} of {format_period(report.period_s)}",
         )

@@ -658,6 +658,9 @@ spec:
           image: docker.io/library/python:3.13.17-slim-trixie
           imagePullPolicy: IfNotPresent
           command: [python3, /agent/agent.zip, serve, --config, /config/agent.json]
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: agent, containerPort: 9100}
           livenessProbe:

@@ -15,6 +15,7 @@ from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import schedule_release, scheduled_results
 from meshkit.probes.evaluation.probe_summary import Summary
+from meshkit.probes.outages.outage_records import REQUESTS
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Sample, Series
 
@@ -61,6 +62,14 @@ def test_results_of_cron_jobs_are_added(mesh: FakeFederation) -> None:
     answer(mesh, "aks", json.dumps({"windows": [window("aks")]}))
     store(mesh, "aks", "mesh-probe-results-job-nightly", packed(window("aks", probe="nightly")))
     assert sent(mesh) == {"aks network": 1, "aks nightly": 1}
+
+
+def test_counts_of_requests_are_neither_probes_nor_outages(mesh: FakeFederation) -> None:
+    counts = [window("aks", ago_s=10.0 * age, probe=REQUESTS, reason="failed") for age in range(30, 0, -1)]
+    answer(mesh, "aks", json.dumps({"windows": [window("aks"), *counts]}))
+    outcome = scheduled_results.collect_results(mesh.context(), "mesh", 3600.0)
+    assert [each.series.probe for each in outcome.windows] == ["network"]
+    assert (len(outcome.request_windows), outcome.outages) == (30, ())
 
 
 def test_unreachable_cluster_is_missing(mesh: FakeFederation) -> None:

@@ -3,13 +3,16 @@
 import json
 import math
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
+from meshkit.api.probe_verdicts import evaluate_objective
 from meshkit.base.pod.log import RequestError
 from meshkit.cli.probe.probe_output import render
 from meshkit.probes.pod.outages.failing_requests import MAX_RATE, ProxyReader
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.request_windows import create_counts
 from probes.outages.simulation import START, STEP_S, Fault, Simulation, layers, target
 
 PAIR = layers("aks", "eks")
@@ -80,6 +83,13 @@ def test_failing_requests_are_an_outage_with_counts_and_a_command():
     assert run.run(700).titles == BOTH
     assert [each.ended for each in run.outages] == [START + 200]
     assert run.report.succeeded
+
+
+@pytest.mark.parametrize(("counted", "is_met"), [("shop/web", True), ("shop/other", False)])
+def test_only_its_own_budget_allows_an_outage_of_requests(counted, is_met):
+    counts = create_counts("aks", counted, requests=100_000, failed=40)
+    report = replace(Traffic(fail(60, 200)).run(120).report, request_windows=(counts,))
+    assert evaluate_objective(report, 99.9).succeeded == is_met
 
 
 def test_bursts_of_a_rollout_and_unreadable_proxies_start_nothing():

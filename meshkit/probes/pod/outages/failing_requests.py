@@ -7,10 +7,12 @@ proxy reports a failure for up to a minute. So only new failures extend a streak
 from __future__ import annotations
 
 import math
+import os
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
+from itertools import islice
 from typing import Any, NamedTuple
 
 from meshkit.base.model.thresholds import MAX_LOSS
@@ -24,8 +26,10 @@ from meshkit.probes.sample import Series
 
 URL = "http://meshkit-proxy.{}.svc:9100/failures"
 TIMEOUT_S = 4.0
-MAX_BYTES = 1 << 18
+MAX_BYTES = 1 << 19
 MAX_FAILURES = 100
+MAX_EXPOSURES = 2000
+MAX_TOTAL = 1 << 53
 MAX_DETAIL = 160
 
 # The shortest times between two readings of a namespace, and the most readings each second for each kind of namespace.
@@ -55,6 +59,22 @@ class Failure:
     is_from_application: bool = False
 
 
+class Count(NamedTuple):
+    """A number of requests, and how many of them have failed."""
+
+    requests: int
+    failed: int
+
+
+@dataclass(frozen=True)
+class ProxyTotals:
+    """The requests to each exposure since the start of a proxy, which gets a new ``id`` with each start."""
+
+    id: str
+    uptime_s: float
+    exposures: Mapping[str, Count]
+
+
 @dataclass(frozen=True)
 class Reading:
     """The failures in a namespace. Only a complete reading shows that other Services have none."""
@@ -63,11 +83,14 @@ class Reading:
     failures: Sequence[Failure] = ()
     is_complete: bool = True
     interval_s: float = QUIET_S
+    totals: Sequence[ProxyTotals | None] = ()
+    """An item for each proxy, which is None if the proxy has reported no totals."""
 
 
 def read_proxy_page(namespace: str) -> Mapping[str, Any]:
     """Return the page of a namespace's proxies, or raise ProgramError."""
-    response = pod_http.request(URL.format(namespace), timeout_s=TIMEOUT_S, limit=MAX_BYTES)
+    url = f"{URL.format(namespace)}?probe={os.environ.get('POD_IP', '')}"  # the totals omit this pod's connections
+    response = pod_http.request(url, timeout_s=TIMEOUT_S, limit=MAX_BYTES)
     if response.status == HTTPStatus.NOT_FOUND:
         raise ProgramError("the proxies are too old; update them with meshkit federate")
     return response.parse_object("the proxy")
@@ -127,9 +150,22 @@ def _parse(namespace: str, page: Mapping[str, Any], interval_s: float) -> Readin
     try:
         rows = [(REQUESTS, row) for row in page["requests"]] + [(AVOIDED_PODS, row) for row in page["avoided_pods"]]
         failures = [_parse_failure(probe, row) for probe, row in rows[:MAX_FAILURES]]
-        return Reading(namespace, failures, bool(page["is_complete"]) and len(rows) <= MAX_FAILURES, interval_s)
+        is_complete = bool(page["is_complete"]) and len(rows) <= MAX_FAILURES
+        totals = [_parse_totals(each) if each else None for each in page.get("totals", ())]
+        return Reading(namespace, failures, is_complete, interval_s, totals)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise ProgramError("the proxy's page is invalid") from error
+
+
+def _parse_totals(totals: Mapping[str, Any]) -> ProxyTotals:
+    exposures = {}
+    for name, (requests, failed) in islice(totals["exposures"].items(), MAX_EXPOSURES):
+        if not (_SERVICE.fullmatch(name) and 0 <= failed <= requests < MAX_TOTAL):
+            raise ValueError("a value is out of range")
+        exposures[name] = Count(int(requests), int(failed))
+    if not 0 <= totals["uptime_s"] < MAX_NUMBER:
+        raise ValueError("the uptime is out of range")
+    return ProxyTotals(str(totals["id"]), totals["uptime_s"], exposures)
 
 
 def _parse_failure(probe: str, row: Mapping[str, Any]) -> Failure:

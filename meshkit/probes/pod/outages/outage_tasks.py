@@ -26,7 +26,7 @@ from meshkit.probes.pod import agent_config, agent_schedule
 from meshkit.probes.pod.agent_schedule import ProbeSchedule
 from meshkit.probes.pod.config_map_client import ConfigMapClient
 from meshkit.probes.pod.live_results import ExpectationState, Job, merge_labels
-from meshkit.probes.pod.outages.failing_requests import ProxyReader
+from meshkit.probes.pod.outages.failing_requests import ProxyReader, Reading
 from meshkit.probes.pod.outages.outage_evidence import ChangeReader, read_effects
 from meshkit.probes.pod.outages.outage_ledger import RECENT_S, Ledger
 from meshkit.probes.pod.outages.outage_notifications import Message, Receiver, RejectedError, Sender
@@ -140,9 +140,10 @@ class OutageTasks:
                 self._ledger.add_evidence(found)
         return TICK_S
 
-    def read_requests(self, namespaces: Sequence[str]) -> float:
-        """Record the failing requests and the avoided pods of the next of these namespaces."""
+    def read_requests(self, namespaces: Sequence[str], count: Callable[[Reading], None]) -> float:
+        """Record the failing requests and the avoided pods of the next of these namespaces, and count its requests."""
         if self._ledger and (reading := self._proxies.read_next(namespaces)):
+            count(reading)
             with self._lock:
                 self._ledger.add_reading(self._config.source, reading)
         return self._proxies.pause_s

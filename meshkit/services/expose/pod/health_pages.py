@@ -5,7 +5,8 @@ report whether callers can use each imported port, and what threatens the proxy.
 the cause that ``meshkit check`` derives from the same status.
 
 The page ``/failures`` lists the Services with failing requests or avoided pods, in any of the namespace's proxies.
-Other pods can read it, so it has no paths, callers or other text from requests.
+It also has each proxy's totals of requests. Other pods can read it, so it has no paths, callers or other text from
+requests.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import filterfalse
-from typing import TypedDict, cast
+from typing import NotRequired, TypedDict, cast
+from urllib.parse import urlencode
 
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import ProgramError
@@ -40,6 +42,7 @@ from meshkit.services.expose.pod.proxy_names import (
 )
 from meshkit.services.expose.pod.proxy_view import Import, View
 from meshkit.services.expose.pod.recent_outcomes import Failures
+from meshkit.services.expose.pod.request_totals import RequestTotals, Totals
 from meshkit.services.expose.pod.status_page import (
     REASONS,
     AvoidedPod,
@@ -269,16 +272,22 @@ class Report(TypedDict):
     requests: list[Row]
     avoided_pods: list[Row]
     is_complete: bool
+    totals: NotRequired[list[Totals | None]]
+    """An item for each proxy, which is None if the proxy has reported no totals."""
 
 
-def create_failures_page(state: SharedState, query: Mapping[str, str]) -> Page:
+def create_failures_page(state: SharedState, totals: RequestTotals, query: Mapping[str, str]) -> Page:
     """Return the worst row of each exposure. Clients with open connections may all use one of the proxies."""
     snapshot = state.get()
-    reports = [describe_failures(snapshot), *(() if "own" in query else _read_siblings(snapshot))]
+    totals.probe_address = query.get("probe") or totals.probe_address
+    own = describe_failures(snapshot)
+    own["totals"] = [totals.describe()]
+    reports = [own, *(() if "own" in query else _read_siblings(snapshot, query.get("probe", "")))]
     report = Report(
         requests=_choose_worst(row for each in reports for row in each["requests"]),
         avoided_pods=_choose_worst(row for each in reports for row in each["avoided_pods"]),
         is_complete=all(each["is_complete"] for each in reports),
+        totals=[proxy for each in reports for proxy in each.get("totals", [None])],
     )
     return create_json_page(report)
 
@@ -347,14 +356,15 @@ def _find_pod(view: View, address: str) -> str:
     return str(next(names, "") or address)
 
 
-def _read_siblings(snapshot: Snapshot) -> Iterator[Report]:
+def _read_siblings(snapshot: Snapshot, probe_address: str) -> Iterator[Report]:
     """Yield the reports of the ready proxies, which may include this one."""
     began = time.monotonic()
+    query = urlencode({"own": "true", "probe": probe_address})
     for host, port in withdrawal.list_agents(snapshot):
         report = Report(requests=[], avoided_pods=[], is_complete=False)
         if time.monotonic() - began < SIBLING_S:
             with suppress(ProgramError):
-                response = pod_http.request(f"http://{host}:{port}{FAILURES_PAGE}?own=true", timeout_s=SIBLING_S)
+                response = pod_http.request(f"http://{host}:{port}{FAILURES_PAGE}?{query}", timeout_s=SIBLING_S)
                 report = cast("Report", response.parse_object("the proxy"))
         yield report
 

@@ -272,7 +272,7 @@ class PageServer(Server):
             "/drained": self._wait_until_drained,
             "/metrics": self._get_metrics,
             "/routes": self._get_routes,
-            health_pages.FAILURES_PAGE: partial(health_pages.create_failures_page, agent.state),
+            health_pages.FAILURES_PAGE: partial(health_pages.create_failures_page, agent.state, agent.recorder.totals),
             withdrawal.PAGE: self._get_reach,
             denials.PAGE: self._get_denials,
         }

@@ -37,6 +37,7 @@ from meshkit.services.expose.pod.proxy_names import RELAY_FAILURE
 from meshkit.services.expose.pod.recent_outcomes import Result, Results
 from meshkit.services.expose.pod.record_format import Entry, Levels, Sampler, Side, Stage, Verdict, get_weight
 from meshkit.services.expose.pod.relay.relay_contract import Ending
+from meshkit.services.expose.pod.request_totals import RequestTotals
 from meshkit.services.expose.pod.usage_record import UsageRecord
 
 MIN_SAMPLES = 5
@@ -358,6 +359,7 @@ class Recorder:
     def __init__(self, state: SharedState) -> None:
         self.own_connections = OwnConnections()
         self.usage = UsageRecord(state, self.own_connections)
+        self.totals = RequestTotals()
         self._state = state
         self._lock = threading.Lock()
         self._store = Store()
@@ -496,6 +498,7 @@ class Recorder:
                 entry.side, entry.datacenter, entry.outcome, entry.stage, status=entry.status, reason=entry.reason
             )
             self._results[entry.key][result] += round(entry.weight)
+            self.totals.add(entry, self._state.get())
 
     def _count_use(self, entry: Entry) -> None:
         if entry.side == "calling" and (entry.request_bytes or entry.response_bytes):
