@@ -5,6 +5,7 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 DELAYS_S = {"slow": 1.0, "silent": 5.0}
+SIZES = {"/large": 20_000}
 STATE = {"mode": "ok", "messages": []}
 
 
@@ -25,7 +26,7 @@ class Handler(BaseHTTPRequestHandler):
         elif self.path == "/private" and self.headers["Authorization"] != f"Bearer {mode}":
             self.respond(401, "")
             return
-        body = json.dumps(STATE["messages"]) if self.path == "/messages" else ""
+        body = json.dumps(STATE["messages"]) if self.path == "/messages" else "x" * SIZES.get(self.path, 0)
         self.respond(503 if (self.path, mode) == ("/", "failing") else 200, body)
 
     def do_POST(self):

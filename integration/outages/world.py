@@ -59,9 +59,10 @@ class World:
         }
         call_each(lambda name: self.lab.apply(name, self.namespace, secret), self.names)
 
-    def schedule(self, every_s, form="alertmanager", *, check=True):
+    def schedule(self, every_s, form="alertmanager", *, check=True, entry=""):
         file = self.lab.kubeconfig.with_name("probes.yaml")
         lines = SCHEDULE.format(every_s=every_s, form=form).splitlines(keepends=True)
+        lines.insert(1, entry and f"  - {entry}\n")
         file.write_text("".join(line for line in lines if len(self.names) > 1 or "layers" not in line))
         return self.probe("schedule", "-f", str(file), "--yes", check=check)
 

@@ -23,6 +23,7 @@ from meshkit.base.pod.pod_kubernetes import Object
 from meshkit.probes.outages.outage_records import Evidence
 from meshkit.probes.outages.outage_settings import Relevance
 from meshkit.probes.outages.target_addresses import get_namespace, is_service
+from meshkit.probes.pod.expected_exposures import SHARED_NAMESPACE
 from meshkit.probes.reasons import format_one_line
 
 # The budget for one namespace in one round: events in a request, requests for events, and requests for pods.
@@ -159,8 +160,6 @@ def _get_time(event: Object) -> float:
 PROXY_URL = "http://meshkit-proxy.{}.svc:9100/routes"
 MAX_NAMESPACES = 10
 PROXY_TIMEOUT_S = 2.0
-SHARED_NAMESPACE = "meshkit-system"
-"""The namespace of the proxies that import ServiceExports."""
 
 
 class Route(NamedTuple):
