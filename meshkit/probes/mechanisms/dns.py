@@ -22,6 +22,7 @@ import dns.rcode
 import dns.rdataclass
 import dns.rdatatype
 
+from meshkit.probes.mechanisms import dns_records
 from meshkit.probes.mechanisms.pattern_checks import Patterns
 from meshkit.probes.mechanisms.tls_connections import Peer, open_tcp
 from meshkit.probes.reasons import WRONG_RECORDS, ProbeFailed, format_one_line
@@ -51,7 +52,7 @@ class DnsCheck(Patterns):
         if any("\t" in pattern or r"\t" in pattern for pattern in self.patterns):
             raise ValueError("one space separates the fields of a record, so replace each tab")
 
-    def apply(self, resources: ProbeResources, sections: Mapping[str, Sequence[str]]) -> Steps:
+    def apply(self, resources: ProbeResources, sections: Mapping[str, Sequence[searches.Spellings]]) -> Steps:
         """Raise ProbeFailed if the records miss a condition."""
         records = sections[self.section]
         miss = yield from resources.searches.run(self, searches.find_miss, self.conditions, records)
@@ -61,9 +62,12 @@ class DnsCheck(Patterns):
             raise ProbeFailed(WRONG_RECORDS, format_one_line(detail))
 
 
-def _format_sections(answer: Any) -> dict[str, list[str]]:
+def _format_sections(answer: Any) -> dict[str, list[searches.Spellings]]:
     """Return the records of each section of a message as text."""
-    return {name: [line for each in getattr(answer, name) for line in each.to_text().split("\n")] for name in SECTIONS}
+    return {
+        name: [record for records in getattr(answer, name) for record in dns_records.list_spellings(records)]
+        for name in SECTIONS
+    }
 
 
 RESOLV_CONF = Path("/etc/resolv.conf")
@@ -242,7 +246,8 @@ def _read_records(answer: Any, accepted: Sequence[str]) -> tuple[str, ...]:
         if name not in accepted:
             raise ProbeFailed(RCODES.get(rcode, "dns_failed"), f"the DNS server returned {name}")
         return (name,)
-    found = sorted(format_one_line(record.to_text()) for record in islice(_find_records(answer), MAX_RECORDS))
+    records = islice(_find_records(answer), MAX_RECORDS)
+    found = sorted(format_one_line(dns_records.format_data(record)) for record in records)
     if not found and NO_DATA not in accepted:
         raise ProbeFailed("name_no_data", "the name has no record of the requested type")
     if found and name not in accepted:

@@ -22,6 +22,9 @@ MAX_QUOTED = 512
 Miss = tuple[str, str]
 """How a value differs from the expected one, and the value if it is short."""
 
+Spellings = tuple[str, ...]
+"""A value with several texts. It matches a pattern if one of them does, and messages quote the first one."""
+
 ABSENT = object()
 """The value at a path that doesn't exist."""
 
@@ -90,7 +93,7 @@ def format_json_value(value: Any) -> str:
 
 
 def _quote(value: Any) -> str:
-    text = format_json_value(value)
+    text = _list_texts(value)[0]
     return text if len(text) <= MAX_QUOTED else ""
 
 
@@ -105,7 +108,11 @@ def _select(value: Any, key: str) -> Iterable[Any]:
 
 
 def _has_match(value: Any, pattern: str) -> bool:
-    return patterns.search(pattern, format_json_value(value))
+    return any(patterns.search(pattern, text) for text in _list_texts(value))
+
+
+def _list_texts(value: Any) -> Spellings:
+    return value if isinstance(value, tuple) else (format_json_value(value),)
 
 
 def _is_equal(value: Any, typed: str) -> bool:
