@@ -20,13 +20,11 @@ from meshkit.probes.blackbox.blackbox_files import SecretKeys, Section
 from meshkit.probes.blackbox.scrape_targets import Target
 from meshkit.probes.mechanisms.conversation import PLACEHOLDER as STEP_PLACEHOLDER
 from meshkit.probes.mechanisms.dns import NO_DATA, SECTIONS
-from meshkit.probes.mechanisms.http import USUAL_REDIRECTS
-from meshkit.probes.mechanisms.http_messages import PLACEHOLDER, PORTS, REDIRECTS
+from meshkit.probes.mechanisms.http_messages import PLACEHOLDER, PORTS, REDIRECTS, USUAL_REDIRECTS
 from meshkit.probes.mechanisms.pattern_checks import compile_pattern
 from meshkit.probes.specs.probe_schema import MAX_NUMBER, MAX_TEXT_LENGTH, is_sent_secret, is_spoken_secret
 from meshkit.probes.transport.http_fields import parse_header
 from meshkit.probes.transport.icmp_sockets import MIN_SIZE
-from meshkit.probes.transport.logins import format_basic
 
 Options = dict[str, Any]
 
@@ -79,14 +77,14 @@ def _convert_proxy(section: Section, keys: SecretKeys) -> Options:
         options["proxy"] = "environment"
         section["proxy_from_environment"].note("the probes read the variables of meshkit's pods")
     elif url:
-        options["proxy"], login = _split_login(url.get_text(), url, keys, "Proxy-Authorization")
+        options["proxy"], login = _split_login(url.get_text(), url, keys)
     headers = section["proxy_connect_header"].list_pairs()
     references = {name: keys.add(each, value=", ".join(each.list_texts())) for name, each in headers}
-    login["headers"] = login.get("headers", {}) | references
+    login["headers"] = references
     return drop_empty(options | {"proxy_auth": drop_empty(login)}) if "proxy" in options else {}
 
 
-def _split_login(url: str, section: Section, keys: SecretKeys, header: str = "Authorization") -> tuple[str, Options]:
+def _split_login(url: str, section: Section, keys: SecretKeys) -> tuple[str, Options]:
     """Return a URL without its user and password, and the login with these."""
     try:
         parts = urlsplit(url)
@@ -98,9 +96,9 @@ def _split_login(url: str, section: Section, keys: SecretKeys, header: str = "Au
     user = unquote(parts.username)
     if parts.password:
         login: Options = {"user": user, "password": keys.add(section, host, value=unquote(parts.password))}
-    else:
-        login = {"headers": {header: keys.add(section, host, value=format_basic(user, ""))}}
-    return url.replace(parts.netloc, host, 1), login
+    else:  # the user is then usually an API key
+        login = {"user": user and keys.add(section, host, value=user)}
+    return url.replace(parts.netloc, host, 1), drop_empty(login)
 
 
 def _convert_login(section: Section, keys: SecretKeys) -> Options:
@@ -114,8 +112,7 @@ def _convert_login(section: Section, keys: SecretKeys) -> Options:
     }
     basic.omit_unread()
     if basic["username"] and not login["password"]:  # the user is then usually an API key
-        value = format_basic(basic["username"].get_text(), "")
-        login |= {"user": "", "headers": {"Authorization": keys.add(basic["username"], value=value)}}
+        login["user"] = keys.add_value(basic["username"])
     return drop_empty(login | _convert_authorization(section["authorization"], keys))
 
 

@@ -23,11 +23,13 @@ from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
 from meshkit.probes.mechanisms.http_messages import (
     PLACEHOLDER,
     REDIRECTS,
+    USUAL_REDIRECTS,
     Body,
     HttpRequest,
     HttpResponse,
     build_request,
     create_size_failure,
+    get_location,
 )
 from meshkit.probes.mechanisms.pattern_checks import Patterns
 from meshkit.probes.mechanisms.probe_connections import check_proxy_login
@@ -175,9 +177,6 @@ FORBIDDEN = 403
 KEPT_BYTES = 256
 """Number of bytes of the body to keep if the probe does not search it."""
 
-USUAL_REDIRECTS = 10
-"""The limit of blackbox_exporter."""
-
 OWN_DETAILS = frozenset({"http_status", "http_body", "http_header", "http_redirects", "tls_missing"})
 """Reasons whose details name no host. A redirect can put a secret into the host of its location."""
 
@@ -285,7 +284,7 @@ class HttpTarget(TlsOptions):
             record.is_login_refused = bool(request.body) and self._has_secret_body
             if auth:
                 auth.note_refusal(resources, record)
-        is_last = not (_get_location(answer) and self._max_redirects)
+        is_last = not (get_location(answer) and self._max_redirects)
         if is_last and answer.status not in (self.statuses or range(200, 300)):
             raise self._create_status_failure(record, answer)
         if self.contains or self._checks:
@@ -316,7 +315,7 @@ class HttpTarget(TlsOptions):
         raise ProbeFailed("http_redirects", f"the target sent more than {self._max_redirects} redirects")
 
     def _create_next_request(self, record: Sample, request: HttpRequest, redirect: HttpResponse) -> HttpRequest:
-        location = _get_location(redirect)
+        location = get_location(redirect)
         try:
             following = request.follow(redirect.status, location)
         except ValueError as error:
@@ -351,7 +350,7 @@ class HttpTarget(TlsOptions):
             check_proxy_login(record, answer.status)
             sender = "the target or the proxy"
         detail = f"{sender} returned status {answer.status}"
-        if location := _get_location(answer):
+        if location := get_location(answer):
             detail += f", a redirect to {record.quote(_describe_location(location))}; set redirects or statuses"
         return ProbeFailed("http_status", detail)
 
@@ -366,10 +365,6 @@ def _create_cookies(*, is_private: bool) -> Cookies:
     from meshkit.probes.mechanisms.cookies import Cookies  # noqa: PLC0415 - few agents need urllib's memory
 
     return Cookies(is_private=is_private)
-
-
-def _get_location(answer: HttpResponse) -> str:
-    return answer.headers.get("location", "") if answer.status in REDIRECTS else ""
 
 
 def _describe_location(location: str) -> str:

@@ -16,7 +16,15 @@ from typing import Any
 from urllib.parse import parse_qsl, quote_plus, urlencode
 
 from meshkit.probes.mechanisms.http_client import HttpClient
-from meshkit.probes.mechanisms.http_messages import Body, HttpResponse, build_request, parse_url
+from meshkit.probes.mechanisms.http_messages import (
+    USUAL_REDIRECTS,
+    Body,
+    HttpRequest,
+    HttpResponse,
+    build_request,
+    get_location,
+    parse_url,
+)
 from meshkit.probes.mechanisms.tls_connections import Peer, TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample
@@ -115,9 +123,8 @@ class OAuth2(TlsOptions):
                 request = build_request("POST", url, HEADERS, urlencode(values)).add_fields(fields)
             except ValueError:
                 raise ProbeFailed(FAILED, "the secret is not a valid URL") from None
-            client = HttpClient(Peer(request.host, request.port, route), self)
             try:
-                answer = yield from client.send(resources, record, request, Body(MAX_BYTES, MAX_BYTES))
+                answer = yield from self._send(resources, record, route, request)
             except ProbeFailed as error:  # the loop wouldn't report a spared request
                 raise ProbeFailed(FAILED, describe_failure(error.reason, error.detail)) from error
             record.is_login_refused = answer.status in WRONG_LOGIN
@@ -129,6 +136,24 @@ class OAuth2(TlsOptions):
         if not token.is_refused:
             token.pause.reset()
         token.is_refused = False
+
+    def _send(
+        self, resources: ProbeResources, record: Sample, route: Route | None, request: HttpRequest
+    ) -> Generator[Wait, Any, HttpResponse]:
+        """Return the response after all redirects. The request has the login, so it stays within its origin."""
+        client = HttpClient(Peer(request.host, request.port, route), self)
+        for _ in range(USUAL_REDIRECTS + 1):
+            answer = yield from client.send(resources, record, request, Body(MAX_BYTES, MAX_BYTES))
+            if not (location := get_location(answer)):
+                return answer
+            try:
+                following = request.follow(answer.status, location)
+            except ValueError:
+                raise ProbeFailed(FAILED, "a redirect has an invalid location") from None
+            if following.origin != request.origin:
+                raise ProbeFailed(FAILED, "a redirect leads to another origin, which gets no login; use the final URL")
+            request = following
+        raise ProbeFailed(FAILED, f"the server sent more than {USUAL_REDIRECTS} redirects")
 
 
 def _end_request(token: Token, sample: Sample) -> None:
@@ -180,7 +205,7 @@ class Auth(Login):
 
     def note_refusal(self, resources: ProbeResources, record: Sample) -> None:
         """Record that the target has refused the login. Replace an OAuth2 token, but less often each time."""
-        record.is_login_refused |= bool(self.password) or any(name.lower() == "authorization" for name in self.headers)
+        record.is_login_refused |= self.is_basic or any(name.lower() == "authorization" for name in self.headers)
         token = resources.tokens[self.oauth2.key] if self.oauth2 else None
         if token and not token.is_refused:
             token.is_refused = True

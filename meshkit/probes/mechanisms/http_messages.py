@@ -44,6 +44,8 @@ PLACEHOLDER = "${secret}"
 TO_GET = (301, 302, 303)
 """Redirects after which blackbox_exporter sends GET or HEAD without a body."""
 REDIRECTS = frozenset({*TO_GET, 307, 308})
+USUAL_REDIRECTS = 10
+"""The limit of blackbox_exporter."""
 
 
 @dataclass(frozen=True)
@@ -201,6 +203,11 @@ class HttpResponse(NamedTuple):
     def list_values(self, name: str) -> list[str]:
         """Return the value of each header with this name."""
         return [value for spelling, value in self.fields if spelling.lower() == name.lower()]
+
+
+def get_location(answer: HttpResponse) -> str:
+    """Return where a redirect leads, or an empty string for other responses."""
+    return answer.headers.get("location", "") if answer.status in REDIRECTS else ""
 
 
 class Body:

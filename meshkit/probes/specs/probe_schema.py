@@ -378,6 +378,8 @@ def _validate_either(text: TypeAdapter[str], value: Any, validate_group: Callabl
 
 def _check_group(kind: Any, form: SchemaModel) -> dict[str, Any]:
     values = get_values(form)
+    if "password" not in values and isinstance(user := values.get("user"), str) and _RANDOM.search(user):
+        raise create_validation_error(f"a user without a password looks like an API key, so use {REFERENCE}")
     try:
         target_json.load(kind, values)
     except ValueError as error:

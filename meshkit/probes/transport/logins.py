@@ -22,7 +22,10 @@ from meshkit.probes.transport.secret_values import SecretValues
 
 @dataclass(frozen=True)
 class Login:
-    """A user with a password, or a bearer token. ``headers`` are further headers with secret values."""
+    """A user with a password, or a bearer token. ``headers`` are further headers with secret values.
+
+    Some services take an API key as the user or as the password, and expect the other one to be empty.
+    """
 
     user: str | SecretReference = ""
     password: SecretReference | None = None
@@ -30,8 +33,6 @@ class Login:
     headers: dict[str, SecretReference] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        if bool(self.user) != bool(self.password):
-            raise ValueError("expected both user and password")
         if isinstance(self.user, str) and ":" in self.user:
             raise ValueError("user must not contain a colon; refer to the password with the key password")
         names = {parse_header(f"{name}:")[0].lower() for name in self.headers}
@@ -43,17 +44,23 @@ class Login:
         if not methods and not names:
             raise ValueError("expected a login, such as {bearer: {secret: NAME, key: KEY}}")
 
+    @property
+    def is_basic(self) -> bool:
+        """Whether the login uses basic authentication."""
+        return bool(self.user or self.password)
+
     def _list_methods(self) -> list[str]:
-        return [name for name in ("password", "bearer") if getattr(self, name)]
+        return [name for name in ("password" if self.password else "user", "bearer") if getattr(self, name)]
 
     def create_fields(self, secrets: SecretValues, record: Sample, header: str) -> Fields:
         """Return the headers. ``header`` is the one for the password or the token."""
         fields = [(name, secrets.get_line(record, each).strip()) for name, each in self.headers.items()]
         if self.bearer:
             fields.append((header, f"Bearer {secrets.get_line(record, self.bearer).strip()}"))
-        if self.password:
+        if self.is_basic:
             user = self.user if isinstance(self.user, str) else secrets.get_line(record, self.user)
-            fields.append((header, format_basic(user, secrets.get_line(record, self.password))))
+            password = secrets.get_line(record, self.password) if self.password else ""
+            fields.append((header, format_basic(user, password)))
         return tuple(fields)
 
 

@@ -88,6 +88,8 @@ def _parse_proxy(url: str) -> Proxy | None:
     with suppress(ValueError):
         parts = urlsplit(url)
         if parts.scheme == "http" and parts.hostname and parts.path in ("", "/") and parts.port != 0:
-            login = format_basic(unquote(parts.username), unquote(parts.password or "")) if parts.username else ""
+            user = unquote(parts.username or "")
+            password = unquote(parts.password or "")
+            login = format_basic(user, password) if user or password else ""
             return Proxy(parts.hostname, parts.port or 80, login)
     return None

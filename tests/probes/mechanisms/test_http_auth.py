@@ -5,11 +5,13 @@ import itertools
 import json
 import os
 import ssl
+import subprocess
 import threading
 from urllib.parse import parse_qsl
 
 import pytest
 
+from linux_only import require_programs
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import http_auth
 from meshkit.probes.probe import Probe, create_target
@@ -54,6 +56,21 @@ def test_login_and_its_cookie_stay_with_origin(prober, login, header, value):
     ]
     assert [(each.headers[header], each.headers["Cookie"]) for each in other.requests] == [(None, None)]
     assert sample.detail.endswith("401, after a redirect to another origin, which gets no credentials")
+
+
+def run_curl(*arguments):
+    require_programs("curl")
+    subprocess.run(["curl", "-q", "--noproxy", "*", "-s", *arguments], check=True, capture_output=True, timeout=60)
+
+
+@pytest.mark.parametrize(
+    ("login", "pair"), [({"user": SECRET}, f"{CANARY}:"), ({"password": SECRET}, f":{CANARY}"), ({"user": "a"}, "a:")]
+)
+def test_half_of_basic_login_equals_that_of_curl(prober, login, pair):
+    with serve_site(reply()) as site:
+        run_curl("-u", pair, site.url)
+        assert prober.run("http", url=site.url, auth=login).ok
+    assert [each.headers["Authorization"] for each in site.requests] == [basic(pair)] * 2
 
 
 def test_secret_body_does_not_follow_redirect(prober):
@@ -141,6 +158,28 @@ def test_valid_token_outlasts_hanging_server(prober, monkeypatch):
         ended.set()
 
 
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+def test_token_request_follows_redirect_like_curl(prober, status):
+    pages = {"/": redirect("/next", status=status), "/next": issue()}
+    with serve_site(pages) as server, serve_site(reply()) as site:
+        assert prober.run("http", url=site.url, auth=oauth(server)).ok
+        run_curl("-L", "-u", f"a+b:{CANARY}", "-d", "grant_type=client_credentials", server.url)
+    sent = [(each.method, each.path, each.headers["Authorization"], each.body) for each in server.requests]
+    assert (list_tokens(site), sent[:2]) == (["t1"], sent[2:])
+
+
+def test_login_for_token_stays_with_origin(prober):
+    with serve_site(issue()) as other, serve_site(redirect(other.url, status=307)) as server:
+        sample = prober.run("http", url=other.url, auth=oauth(server))
+    assert (sample.reason, other.requests, "another origin" in sample.detail) == ("oauth_failed", [], True)
+
+
+def test_loop_of_token_redirects_ends(prober):
+    with serve_site(redirect("/", status=307)) as server:
+        sample = prober.run("http", url=server.url, auth=oauth(server))
+    assert (len(server.requests), "more than 10 redirects" in sample.detail) == (11, True)
+
+
 def test_server_can_require_login_in_form(prober):
     def answer(request):
         is_known = dict(parse_qsl(request.body.decode())).get("client_secret") == CANARY
@@ -153,7 +192,12 @@ def test_server_can_require_login_in_form(prober):
 
 @pytest.mark.parametrize(
     "answer",
-    [reply(500, f'{{"error": "{CANARY}"}}'), reply(200, "[1]"), reply(200, '{"access_token": "a\\nb"}'), redirect("/")],
+    [
+        reply(500, f'{{"error": "{CANARY}"}}'),
+        reply(200, "[1]"),
+        reply(200, '{"access_token": "a\\nb"}'),
+        redirect("ftp://a"),
+    ],
 )
 def test_failed_token_request_is_not_repeated_at_once(prober, monkeypatch, answer):
     monkeypatch.setattr(http_auth, "monotonic", lambda: 1e9)
