@@ -3,13 +3,14 @@
 import json
 import random
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 import yaml
 
 from linux_only import require_programs
-from meshkit.probes.blackbox import blackbox_files, scrape_targets
+from meshkit.probes.blackbox import blackbox_files, relabeling
 from meshkit.probes.specs import probes_file
 
 CANARY = "zq7x9k2m4qzq7"
@@ -191,6 +192,10 @@ def test_many_targets_share_their_module_and_get_unique_names(meshkit):
     assert [each.target["url"] for each in entries.values()] == urls
 
 
+CHOICES = [r"([a-z0-9]+[.-]?)+:?(1?)", "(.*?)(-|;|1)+(.*)", "(?:(x)|(H)|.)*", "(.*)*", "(.?)+", "(.{1,3}?)(.{2,})"]
+"""Expressions whose groups depend on the order in which a matcher tries its choices."""
+
+
 def create_rule(rng):
     names = ["a", "b", "c", "__address__"]
     action = rng.choice(
@@ -202,29 +207,82 @@ def create_rule(rng):
     if action == "replace":
         rule["replacement"] = rng.choice(["$1", "${1}x", "$1x", "$n-$2", "$$", ""])
     if action in ("replace", "keep", "drop"):
-        rule["regex"] = rng.choice(["(.*)", r"(?P<n>\w+)\W(.*)", "(?i)h.*|x", "(.+);(.*)", ".*1.*"])
+        rule["regex"] = rng.choice(["(.*)", r"(?P<n>\w+)\W(.*)", "(?i)h.*|x", "(.+);(.*)", ".*1.*", *CHOICES])
     return rule | ({"modulus": 7} if action == "hashmod" else {})
 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_relabeling_equals_that_of_prometheus(seed):
-    require_programs("promtool")
     rng = random.Random(seed)
+    compare_with_prometheus([create_rule(rng) for _ in range(4)], rng)
+
+
+@pytest.mark.parametrize("regex", CHOICES)
+def test_groups_equal_those_of_prometheus(regex):
+    rules = [
+        {"source_labels": [name], "target_label": name, "regex": regex, "replacement": "<$1|$2>"} for name in "abc"
+    ]
+    compare_with_prometheus(rules, random.Random(0))
+
+
+def compare_with_prometheus(rules, rng):
+    require_programs("promtool")
     values = ["x-1", "Hb", "h;1", "", "x"]
     groups = [
         {"targets": [f"Host{n}.example:1"], "labels": {key: rng.choice(values) for key in "abc"}} for n in range(9)
     ]
-    rules = [create_rule(rng) for _ in range(4)]
     job = {"job_name": "job", "static_configs": groups, "relabel_configs": rules}
     Path("prometheus.yml").write_text(json.dumps({"scrape_configs": [job]}))
     command = ["promtool", "check", "service-discovery", "--timeout=1s", "prometheus.yml", "job"]
     found = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
     (root,) = blackbox_files.read_documents("prometheus.yml", blackbox_files.Remarks())
-    own = scrape_targets.read_rules(root["scrape_configs"].list_items()[0]["relabel_configs"])
+    own = relabeling.read_rules(root["scrape_configs"].list_items()[0]["relabel_configs"])
     assert len(found) == len(groups)
     found.sort(key=lambda each: each["discoveredLabels"]["__address__"])
     for group, each in zip(groups, found, strict=True):
         given = group["labels"] | {"__address__": group["targets"][0]}  # promtool 2.42 changes its discoveredLabels
-        labels = scrape_targets.apply_rules(own, {name: value for name, value in given.items() if value})
+        labels = relabeling.apply_rules(own, {name: value for name, value in given.items() if value})
         expected = {name: value for name, value in (each["labels"] or {}).items() if name[-2:] in ("_a", "_c", *"abc")}
         assert (labels or {}) == expected | ({"__address__": given["__address__"]} if each["labels"] else {})
+
+
+def list_rules(*rules):
+    return "".join(f"      - {json.dumps(rule)}\n" for rule in rules)
+
+
+@pytest.mark.parametrize("regex", ["([a-z0-9]+[.-]?)+:443", "(a|aa|a?)*:443", ".*" * 30 + ":443"])
+def test_nested_repetition_takes_linear_time(meshkit, regex):
+    rule = {"source_labels": ["__address__"], "regex": regex, "action": "drop"}
+    _, entries = run(meshkit, list_rules(rule) + list_targets("a" * 50 + ":8443", "a" * 50 + ":443"))
+    assert [each.target["url"] for each in entries.values()] == [f"http://{'a' * 50}:8443"]
+
+
+DOUBLE = {"source_labels": ["job", "job"], "target_label": "job"}
+
+
+@pytest.mark.parametrize(
+    ("rules", "text"),
+    [
+        ([DOUBLE] * 40, "more than 65,536 characters"),
+        ([{"source_labels": ["job"], "target_label": "job", "replacement": "$1" * 9000}] * 3, "65,536 characters"),
+        ([{"action": "labelmap", "replacement": f"x{number}$1"} for number in range(40)], "more than 1,000 labels"),
+        ([DOUBLE] * 10 + [DOUBLE | {"regex": ".*" * 300 + "!"}], "more than 200,000 steps"),
+    ],
+)
+def test_costly_rule_is_refused_with_its_place(meshkit, rules, text):
+    result, _ = run(meshkit, list_rules(*rules) + list_targets("a.example"))
+    assert (result.code, text in result.err, "scrape_configs.1.relabel_configs." in result.err) == (2, True, True)
+
+
+def test_expression_that_go_lacks_is_reported(meshkit):
+    result, _ = run(meshkit, list_rules(DOUBLE | {"regex": "(?=a)(a+)+b"}) + list_targets("a.example"))
+    assert (result.code, "has a lookaround" in result.err) == (1, True)
+
+
+def test_many_unknown_modules_give_short_error(meshkit):
+    modules = json.dumps({"modules": {f"known_module_{number}": {"prober": "http"} for number in range(2000)}})
+    groups = [{"targets": ["a"], "labels": {"__param_module": f"other_module_{number}"}} for number in range(2000)]
+    began = time.process_time()
+    result, _ = run(meshkit, f"    static_configs: {json.dumps(groups)}\n", modules=modules)
+    assert (result.code, "did you mean known_module_0?" in result.err, len(result.err) < 5000) == (1, True, True)
+    assert time.process_time() - began < 20  # comparing each name with each module takes minutes

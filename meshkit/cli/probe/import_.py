@@ -16,7 +16,7 @@ def import_(
     files: Annotated[
         list[str],
         typer.Argument(
-            metavar="FILE...", help="blackbox.yml, and prometheus.yml or Probe objects, in any order. Use - for stdin."
+            metavar="FILE...", help="blackbox.yml, prometheus.yml or Kubernetes objects, in any order. Use - for stdin."
         ),
     ],
     *,
@@ -37,6 +37,7 @@ def import_(
     Examples:
       meshkit probe import blackbox.yml prometheus.yml > probes.yaml
       meshkit probe import blackbox.yml prometheus.yml --secrets ~/probe-secrets > probes.yaml
+      helm get manifest blackbox-exporter | meshkit probe import - > probes.yaml
       kubectl get probes --all-namespaces -o yaml | meshkit probe import blackbox.yml - > probes.yaml
     """
     from meshkit.api import probe_imports

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import re
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,7 +17,7 @@ from pathlib import Path
 import yaml
 
 from meshkit.base.config import config_files
-from meshkit.base.config.wording import describe_unknown
+from meshkit.base.config.wording import UnknownNames
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml import yaml_loader
 from meshkit.probes.reasons import format_one_line
@@ -81,6 +82,16 @@ class Section:
         """Whether the value has keys."""
         return isinstance(self._node, yaml.MappingNode)
 
+    @property
+    def is_list(self) -> bool:
+        """Whether the value has items."""
+        return isinstance(self._node, yaml.SequenceNode)
+
+    @property
+    def place(self) -> str:
+        """The file, the line and the keys."""
+        return f"{self.file}:{self.line}: {self.key}"
+
     def omit(self, text: str) -> None:
         """Report that the schedule lacks this value."""
         self._remarks.omissions.add(Remark(self.file, self.line, self.key, text))
@@ -95,9 +106,10 @@ class Section:
 
     def omit_unread(self) -> None:
         """Report each key that was not read."""
+        unknown = UnknownNames(sorted(self._read))
         for key, child in self._get_children().items():
             if child and key not in self._read:
-                child.omit(f"not imported: {describe_unknown(key, sorted(self._read))}")
+                child.omit(f"not imported: {unknown.describe(key)}")
             elif key not in self._read:  # after a comma, the rest of a password becomes a key
                 self.omit("not imported: an unknown key without a value; put text with commas in quotes")
 
@@ -107,6 +119,15 @@ class Section:
             return read_documents(path, self._remarks)
         except UsageError as error:
             self.omit(error.text)
+            return []
+
+    def read_content(self, key: str, content: bytes) -> list[Section]:
+        """Return the documents of a file that this value contains. Their lines count from the start of the value."""
+        place = f"{self.file}:{self.line}: "
+        try:
+            return _parse_documents(place + key, content, self._remarks)
+        except UsageError as error:
+            self.omit(f"not imported: {error.text.removeprefix(place)}")
             return []
 
     def list_keys(self) -> list[str]:
@@ -207,6 +228,10 @@ class Section:
 def read_documents(path: Path | str, remarks: Remarks) -> list[Section]:
     """Return the documents of a file, or of standard input for ``-``. Raise UsageError unless the file is YAML."""
     name, content = config_files.read_bytes(path, EXAMPLE, LIMITS)
+    return _parse_documents(name, content, remarks)
+
+
+def _parse_documents(name: str, content: bytes, remarks: Remarks) -> list[Section]:
     try:
         roots = list(yaml_loader.compose(content, LIMITS))
     except yaml_loader.YamlError as error:
@@ -244,6 +269,8 @@ class SecretKeys:
 
     def __init__(self) -> None:
         self.found: dict[tuple[str, str], SecretKey] = {}
+        self._names: set[str] = set()
+        self._numbers: Counter[str] = Counter()
 
     def add(self, section: Section, name: str = "", *, path: str = "", value: str = "") -> Reference:
         """Return the reference to a file or a value. The default name has the section's module and its last key."""
@@ -253,12 +280,18 @@ class SecretKeys:
             keys = section.key.removeprefix("modules.").split(".")
             stem = name or f"{keys[0]}.{keys[-1].removesuffix('_file')}"
             stem = re.sub(r"[^-.\w]|\.{2,}", "-", stem, flags=re.ASCII).strip(".")
-            stem = stem[:MAX_STEM]
-            used = {each.name.lower() for each in self.found.values()}
-            names = (f"{stem}-{number}" if number > 1 else stem for number in range(1, len(used) + 2))
-            chosen = next(each for each in names if each.lower() not in used)
+            chosen = self._choose_name(stem[:MAX_STEM])
             self.found[path, value] = SecretKey(chosen, f"{section.file}:{section.line}", path, value)
         return {"secret": SECRET_NAME, "key": self.found[path, value].name}
+
+    def _choose_name(self, stem: str) -> str:
+        """Return an unused name. Keys become files, whose names may ignore case."""
+        name = stem
+        while name.lower() in self._names:
+            self._numbers[stem] += 1
+            name = f"{stem}-{self._numbers[stem] + 1}"
+        self._names.add(name.lower())
+        return name
 
     def list_used(self, options: object) -> tuple[SecretKey, ...]:
         """Return the keys to which options refer, at any depth."""

@@ -17,11 +17,11 @@ from pathlib import Path
 
 from meshkit.base.config.datacenter_names import MAX_NAME_LENGTH
 from meshkit.base.config.units import format_duration
-from meshkit.base.config.wording import describe_unknown
+from meshkit.base.config.wording import MAX_LISTED, UnknownNames
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml.yaml_writer import Shared, dump_shared
 from meshkit.probes import probe
-from meshkit.probes.blackbox import blackbox_files, blackbox_modules, scrape_targets
+from meshkit.probes.blackbox import blackbox_files, blackbox_modules, kubernetes_objects, scrape_targets
 from meshkit.probes.blackbox.blackbox_files import Remark, Remarks, SecretKey, SecretKeys, Section
 from meshkit.probes.blackbox.blackbox_modules import Module, Options, drop_empty
 from meshkit.probes.blackbox.scrape_targets import Target
@@ -73,10 +73,10 @@ def _convert_times(target: Target, module: Module, *, may_use_job: bool) -> Opti
 
 
 def _convert_labels(target: Target) -> Options:
-    """Return the labels that meshkit accepts. The entry's name replaces an ``instance`` that repeats the address."""
+    """Return the labels that meshkit accepts. The entry's name replaces the usual labels for the address."""
     found: Options = {}
     for name, value in sorted(target.labels.items()):
-        if (name, value) == ("instance", target.address):
+        if name in ("instance", "target") and value == target.address:
             continue
         renamed = f"target_{name}" if name in probe.RESERVED_LABELS else name
         try:
@@ -124,9 +124,13 @@ HEADER = """\
 # Imported from blackbox_exporter. In metrics, the label service has an entry's name, which replaces instance.
 # Labels that meshkit or Prometheus sets, such as job, have the prefix target_.
 """
-FROM_CONFIG_MAP = "extract the file: kubectl --context CONTEXT -n NAMESPACE get configmap NAME -o jsonpath='{.data.*}'"
-FROM_HELM = "pass these files themselves; for Helm values, take them from the output of helm template"
-EXPECTED = "a blackbox.yml with modules, a prometheus.yml with scrape_configs, or an object of the kind Probe"
+FROM_HELM = "for Helm values, pass the chart's output: helm template NAME CHART -f values.yaml | meshkit probe import -"
+EXPECTED = "a blackbox.yml with modules, a prometheus.yml with scrape_configs, or Kubernetes objects"
+NO_MODULES = "add blackbox.yml, or the ConfigMap or Secret with it: meshkit probe import blackbox.yml prometheus.yml"
+NO_TARGETS = (
+    "add Probes, ServiceMonitors, or a file whose jobs have metrics_path: /probe, as in: "
+    "meshkit probe import blackbox.yml prometheus.yml"
+)
 
 
 @dataclass(frozen=True)
@@ -156,16 +160,12 @@ def convert(paths: Sequence[Path | str]) -> ProbeImport:
     for name in given.keys() - used:
         given[name].note("the module is not imported, because no target uses it")
     may_use_job = sum(target.interval_s > CRON_JOB_FROM_S for target in found) <= probes_file.MAX_JOBS
+    _note_other_exporters(found)
+    unknown = UnknownNames(list(given), "module")
     made = []
     for target in found:
-        if target.exporter != found[0].exporter:
-            target.section.note(
-                "another exporter probes this target, but now all clusters do; to select some, add the key from"
-            )
         if target.module not in given:
-            target.section.omit(
-                f"not imported: {target.module}: {describe_unknown(target.module, list(given), 'module')}"
-            )
+            target.section.omit(f"not imported: {unknown.describe(target.module, is_named=True)}")
         elif module := converted[target.module]:
             made += _create_entry(target, module, keys, may_use_job=may_use_job)
     for each in made[probes_file.MAX_SERIES :]:
@@ -176,44 +176,70 @@ def convert(paths: Sequence[Path | str]) -> ProbeImport:
     return ProbeImport(text, len(made), tuple(sorted(remarks.omissions)), tuple(sorted(remarks.differences)), secrets)
 
 
+def _note_other_exporters(targets: Sequence[Target]) -> None:
+    known = [each for each in targets if each.exporter]
+    for target in known:
+        if target.exporter != known[0].exporter:
+            target.section.note(
+                "another exporter probes this target, but now all clusters do; to select some, add the key from"
+            )
+
+
 def _read_files(paths: Sequence[Path | str], remarks: Remarks) -> tuple[dict[str, Section], list[Target]]:
     """Return the modules by name, and the targets."""
     given: dict[str, Section] = {}
     found: list[Target] = []
     for root in (each for path in dict.fromkeys(paths) for each in _list_documents(path, remarks)):
-        for name, section in root["modules"].list_pairs():
-            if name in given:
-                section.omit(f"not imported: {given[name].file}:{given[name].line} has a module with the same name")
-            given.setdefault(name, section)
-        if root["modules"]:
-            root.omit_unread()
-        is_probe = root["kind"].get_text() == "Probe"
-        found += scrape_targets.list_of_probe(root) if is_probe else scrape_targets.list_scraped(root, root["global"])
+        if root.is_list:
+            found += scrape_targets.list_jobs(root)
+        elif kubernetes_objects.is_object(root):
+            found += kubernetes_objects.list_targets(root)
+        else:
+            _add_modules(root, given)
+            found += scrape_targets.list_scraped(root, root["global"])
     if not given:
-        raise UsageError(
-            "the files contain no modules", "add blackbox.yml: meshkit probe import blackbox.yml prometheus.yml"
-        )
+        detail = "\n".join(map(str, sorted(remarks.omissions)[:MAX_LISTED]))
+        raise UsageError("the files contain no modules", NO_MODULES, detail)
     if not found and not remarks.omissions:
-        hint = (
-            "add a file whose jobs have metrics_path: /probe, as in: meshkit probe import blackbox.yml prometheus.yml"
-        )
-        raise UsageError("the files contain no targets of blackbox_exporter", hint)
+        raise UsageError("the files contain no targets of blackbox_exporter", NO_TARGETS)
     return given, found
 
 
+def _add_modules(root: Section, given: dict[str, Section]) -> None:
+    for name, section in root["modules"].list_pairs():
+        if name in given:
+            section.omit(f"not imported: {given[name].file}:{given[name].line} has a module with the same name")
+        given.setdefault(name, section)
+    if root["modules"]:
+        root.omit_unread()
+
+
 def _list_documents(path: Path | str, remarks: Remarks) -> Iterator[Section]:
-    """Yield the documents of a file, and the items of a Kubernetes List. Raise UsageError if none is of any use."""
-    documents = [each for each in blackbox_files.read_documents(path, remarks) if each.is_mapping]
-    roots = [item for each in documents for item in (each["items"].list_items() if each["items"] else [each])]
-    keys = ("modules", "scrape_configs", "scrape_config_files")
-    useful = [each for each in roots if any(each[key] for key in keys) or each["kind"].get_text() == "Probe"]
-    if not useful:
-        is_config_map = any(each["kind"].get_text() == "ConfigMap" for each in roots)
-        raise UsageError(f"{path}: expected {EXPECTED}", FROM_CONFIG_MAP if is_config_map else FROM_HELM)
+    """Yield a file's documents, with the objects and files in them. Raise UsageError if none is of any use."""
+    roots = [root for each in blackbox_files.read_documents(path, remarks) for root in _unpack(each)]
+    if not any(map(_is_useful, roots)):
+        raise UsageError(f"{path}: expected {EXPECTED}", FROM_HELM)
     for each in roots:
-        if each not in useful:
+        if _is_useful(each):
+            yield each
+        else:
             each.omit(f"not imported: expected {EXPECTED}")
-    yield from useful
+
+
+def _unpack(document: Section) -> Iterator[Section]:
+    """Yield a document or the items of a Kubernetes List, and the files in ConfigMaps and Secrets."""
+    is_list = document.is_mapping and bool(document["items"])
+    for each in document["items"].list_items() if is_list else [document]:
+        yield each
+        if kubernetes_objects.is_object(each):
+            yield from filter(_is_useful, kubernetes_objects.list_files(each))
+
+
+def _is_useful(root: Section) -> bool:
+    if root.is_list:  # the operator's additionalScrapeConfigs
+        return any(each.is_mapping and each["job_name"] for each in root.list_items())
+    keys = ("modules", "scrape_configs", "scrape_config_files")
+    return kubernetes_objects.is_object(root) or (root.is_mapping and any(root[key] for key in keys))
 
 
 def _create_entry(target: Target, module: Module, keys: SecretKeys, *, may_use_job: bool) -> list[Entry]:
@@ -238,16 +264,18 @@ def _format(made: Sequence[Entry], *, is_incomplete: bool) -> str:
     """Return the file. Entries share the options of their module through an anchor."""
     uses = Counter(_get_sharing_key(each) for each in made)
     shared: dict[tuple[str, ...], Shared] = {}
+    anchors: set[str] = set()
     listed = []
     for entry, name in zip(made, _choose_names(made), strict=True):
         fields: dict[str | Shared, object] = {**entry.fields}  # type: ignore[dict-item]
         key = _get_sharing_key(entry)
         if uses[key] > 1 and (common := _get_common(entry)):
             anchor = re.sub(r"[^\w-]", "_", entry.target.module, flags=re.ASCII)
-            if any(each.anchor == anchor for each in shared.values()):
+            if anchor in anchors:
                 anchor = f"{anchor}-{len(shared) + 1}"
             fields = {field: value for field, value in fields.items() if field not in common}
             fields[shared.setdefault(key, Shared(anchor, common))] = None
+            anchors.add(shared[key].anchor)
         listed.append({"name": name, entry.module.mechanism: fields, **entry.settings})
     warning = "# This file is incomplete. The import has listed what is missing.\n" if is_incomplete else ""
     return HEADER + warning + dump_shared({"probes": listed})

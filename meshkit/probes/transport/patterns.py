@@ -39,7 +39,7 @@ END = 0
 Items = Iterable[tuple[Any, Any]]
 
 
-class _NeedsBacktrackingError(Exception):
+class NeedsBacktrackingError(Exception):
     """The expression has a reference to a group, a lookaround or a possessive part, or is too large."""
 
 
@@ -60,14 +60,70 @@ class _MatchFound(Exception):  # noqa: N818 - it spares the loop over the text a
     """Ends a search."""
 
 
-class _Automaton:
-    """The nodes of an expression (Thompson's construction). Each has a test or none, and the nodes that follow it."""
+class Graph:
+    """The nodes of an expression (Thompson's construction).
+
+    Each has a kind and a test or neither, and the nodes that follow it, of which a match prefers the first.
+    """
 
     def __init__(self, parsed: Any) -> None:
-        self._nodes: list[tuple[Any, Any, list[int]]] = [(None, None, [])]
+        self.nodes: list[tuple[Any, Any, list[int]]] = [(None, None, [])]
+        self.start = self._add_items(parsed, parsed.state.flags, END)
+
+    def _add_node(self, following: list[int], kind: Any = None, test: Any = None) -> int:
+        if len(self.nodes) > MAX_NODES:
+            raise NeedsBacktrackingError
+        self.nodes.append((kind, test, following))
+        return len(self.nodes) - 1
+
+    def _add_items(self, items: Items, flags: int, following: int) -> int:
+        """Add the nodes of a sequence that leads to ``following``, and return the first one."""
+        for kind, value in reversed(list(items)):
+            if kind in SIMPLE:
+                following = self._add_node([following], kind, _compile([(kind, value)], flags))
+            elif kind is _parser.BRANCH:
+                following = self._add_node([self._add_items(branch, flags, following) for branch in value[1]])
+            elif kind is _parser.SUBPATTERN:
+                number, added, removed, inner = value
+                combined = _compiler._combine_flags(flags, added, removed)  # noqa: SLF001
+                following = self._add_group(number, inner, combined, following)
+            elif kind in REPEATS:
+                following = self._add_repeat(value, flags, following, is_greedy=kind is _parser.MAX_REPEAT)
+            else:
+                raise NeedsBacktrackingError
+        return following
+
+    def _add_group(self, number: int | None, items: Items, flags: int, following: int) -> int:
+        del number  # a search doesn't need the text of groups
+        return self._add_items(items, flags, following)
+
+    def _add_repeat(self, repeat: tuple[int, int, Items], flags: int, following: int, *, is_greedy: bool) -> int:
+        def list_choices(again: int) -> list[int]:
+            return [again, following] if is_greedy else [following, again]
+
+        least, most, inner = repeat
+        if most == _parser.MAXREPEAT:  # as in Go, x* is (x+)?, and x{3,} is xxx+
+            choices: list[int] = []
+            again = self._add_items(inner, flags, self._add_node(choices))
+            choices += list_choices(again)
+            first = again if least else self._add_node(choices)
+            least -= 1
+        else:
+            first = following
+            for _ in range(most - least):
+                first = self._add_node(list_choices(self._add_items(inner, flags, first)))
+        for _ in range(least):
+            first = self._add_node([self._add_items(inner, flags, first)])
+        return first
+
+
+class _Automaton(Graph):
+    """The states that a search has reached so far."""
+
+    def __init__(self, parsed: Any) -> None:
+        super().__init__(parsed)
         self._states: dict[tuple[frozenset[int], str], _State] = {}
         self._transitions = 0
-        self._start = self._add_items(parsed, parsed.state.flags, END)
         runs = [list(run) for is_simple, run in groupby(parsed, lambda item: item[0] in SIMPLE) if is_simple]
         longest = max([[], *runs], key=len)
         self._required = _compile(longest, parsed.state.flags)
@@ -114,55 +170,19 @@ class _Automaton:
     def _expand(self, state: _State, rest: str) -> list[tuple[Any, int]]:
         """Return the tests for the next character, each with its next node. Raise _MatchFound at the end of a match."""
         waiting = []
-        seen = {self._start, *state.nodes}
+        seen = {self.start, *state.nodes}
         pending = list(seen)
         while pending:
             node = pending.pop()
             if node == END:
                 raise _MatchFound
-            kind, test, following = self._nodes[node]
+            kind, test, following = self.nodes[node]
             if kind in CHARACTERS:
                 waiting.append((test, following[0]))
             elif test is None or test.match(state.before + rest, len(state.before)):
                 pending += set(following) - seen
                 seen.update(following)
         return waiting
-
-    def _add_node(self, following: list[int], kind: Any = None, test: Any = None) -> int:
-        if len(self._nodes) > MAX_NODES:
-            raise _NeedsBacktrackingError
-        self._nodes.append((kind, test, following))
-        return len(self._nodes) - 1
-
-    def _add_items(self, items: Items, flags: int, following: int) -> int:
-        """Add the nodes of a sequence that leads to ``following``, and return the first one."""
-        for kind, value in reversed(list(items)):
-            if kind in SIMPLE:
-                following = self._add_node([following], kind, _compile([(kind, value)], flags))
-            elif kind is _parser.BRANCH:
-                following = self._add_node([self._add_items(branch, flags, following) for branch in value[1]])
-            elif kind is _parser.SUBPATTERN:
-                _, added, removed, inner = value
-                following = self._add_items(inner, _compiler._combine_flags(flags, added, removed), following)  # noqa: SLF001
-            elif kind in REPEATS:
-                following = self._add_repeat(value, flags, following)
-            else:
-                raise _NeedsBacktrackingError
-        return following
-
-    def _add_repeat(self, repeat: tuple[int, int, Items], flags: int, following: int) -> int:
-        least, most, inner = repeat
-        if most == _parser.MAXREPEAT:
-            choices = [following]
-            first = self._add_node(choices)
-            choices.append(self._add_items(inner, flags, first))
-        else:
-            first = following
-            for _ in range(most - least):
-                first = self._add_node([following, self._add_items(inner, flags, first)])
-        for _ in range(least):
-            first = self._add_node([self._add_items(inner, flags, first)])
-        return first
 
 
 def search(pattern: str, text: str) -> bool:
@@ -180,18 +200,27 @@ def needs_backtracking(pattern: str) -> bool:
 @lru_cache(maxsize=4096)
 def _has_choices(pattern: str) -> bool:
     """Return False for a plain sequence or one list of such, which ``re`` finds faster than the automaton."""
-    items = list(_flatten(_parse(pattern)))
+    items = list(_flatten(parse(pattern)))
     others = [(kind, value) for kind, value in items if kind not in SIMPLE]
     if len(others) == 1 and others[0][0] is _parser.BRANCH:
         return any(kind not in SIMPLE for branch in others[0][1][1] for kind, _ in branch)
     return bool(others)
 
 
+def has_one_choice_at_most(pattern: str) -> bool:
+    """Return whether ``re`` matches a whole text in linear time, because at most one character repeats, as in a(.*)."""
+    match [(kind, value) for kind, value in _flatten(parse(pattern)) if kind not in SIMPLE]:
+        case [(kind, value)]:
+            return kind in REPEATS and [each in CHARACTERS for each, _ in value[-1]] == [True]
+        case others:
+            return not others
+
+
 @lru_cache(maxsize=256)
 def _create_automaton(pattern: str) -> _Automaton | None:
     try:
-        return _Automaton(_parse(pattern))
-    except (_NeedsBacktrackingError, RecursionError):
+        return _Automaton(parse(pattern))
+    except (NeedsBacktrackingError, RecursionError):
         return None
 
 
@@ -200,7 +229,8 @@ def _flatten(items: Items) -> Iterator[tuple[Any, Any]]:
         yield from _flatten(value[-1]) if kind is _parser.SUBPATTERN else [(kind, value)]
 
 
-def _parse(pattern: str) -> Any:
+def parse(pattern: str) -> Any:
+    """Return the items of an expression."""
     with warnings.catch_warnings(action="ignore"):
         return _parser.parse(pattern)
 

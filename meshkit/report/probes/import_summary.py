@@ -5,8 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from meshkit.base.config.config_files import MAX_PROBLEMS
+from meshkit.base.config.wording import MAX_LISTED
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.secret_references import CONSENT
@@ -51,10 +54,12 @@ def _combine(remarks: Sequence[Remark]) -> Iterator[str]:
     groups: dict[tuple[str, str], list[Remark]] = {}
     for each in remarks:
         groups.setdefault((each.file, each.text), []).append(each)
-    for first, *others in groups.values():
+    for first, *others in islice(groups.values(), MAX_PROBLEMS):
         lines = sorted({each.line for each in others} - {first.line})
         also = f" (also in {'lines' if len(lines) > 1 else 'line'} {_format_ranges(lines)})" if lines else ""
         yield f"{first}{also}"
+    if len(groups) > MAX_PROBLEMS:
+        yield f"and {len(groups) - MAX_PROBLEMS} more; to list all, add --output json"
 
 
 def _format_ranges(numbers: Sequence[int]) -> str:
@@ -64,7 +69,8 @@ def _format_ranges(numbers: Sequence[int]) -> str:
             ranges[-1][1:] = [number]
         else:
             ranges.append([number])
-    return ", ".join("-".join(map(str, each)) for each in ranges)
+    texts = ["-".join(map(str, each)) for each in ranges[:MAX_LISTED]]
+    return ", ".join(texts) + (f" and later ones up to {numbers[-1]}" if ranges[MAX_LISTED:] else "")
 
 
 def describe_secret(result: ProbeImport) -> Iterator[str]:
