@@ -11,6 +11,7 @@ from meshkit.base.errors import UsageError
 from meshkit.base.events import Progress
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE
 from meshkit.base.model.federation_state import Candidate
+from meshkit.base.redaction import escape_breaks
 from meshkit.clusters import clients, cluster_selection
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.mesh.federation.caller import Caller
@@ -34,12 +35,12 @@ def find_contexts(caller: Caller, selectors: Sequence[str], name: str, options: 
     chosen = [each for each in found if tags.has_tags(each.tags, wanted)]
     for each in found:
         if each not in chosen:
-            caller.say(f"{each.context}: skipped, because its tags are unknown: {each.error}")
+            caller.say(f"{escape_breaks(each.context)}: skipped, because its tags are unknown: {each.error}")
     if not chosen:
         raise UsageError(f"no cluster has the tags {', '.join(selectors)}", hint="list all tags: meshkit discover")
     duplicates = cluster_inventory.find_duplicates(chosen, [dc.context for dc in members])
     for context, kept in duplicates.items():
-        caller.say(f"{context}: skipped, because context {kept} uses the same cluster")
+        caller.say(escape_breaks(f"{context}: skipped, because context {kept} uses the same cluster"))
     chosen = [each for each in chosen if each.context not in duplicates]
     owners = {each.federation for each in chosen}
     cluster_inventory.require_joinable(chosen, name or (len(owners) == 1 and owners.pop()) or DEFAULT_FEDERATION)

@@ -21,7 +21,7 @@ from meshkit.api.operation_results import NamespaceProxies, Result
 from meshkit.base.config import proxy_settings, tags
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
-from meshkit.base.model.exposure import DEFAULT, NONE, Clause, ExposeRequest, Exposure, Place, ProxySettings
+from meshkit.base.model.exposure import NONE, Clause, ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import cluster_selection, deletion_plans
 from meshkit.clusters.procedures import Step
@@ -358,20 +358,25 @@ def change_proxy_settings(context: Context, places: Iterable[Place], texts: Sequ
     known = {each.place: each for each in context.federation.proxies}
     for place in places:
         known[place] = proxy_settings.update(context.federation.get_proxy_settings(place), texts)
+    return _replace_proxies(context, known)
+
+
+def _replace_proxies(context: Context, known: Mapping[Place, ProxySettings]) -> Context:
     kept = tuple(known[place] for place in sorted(known) if proxy_settings.describe(known[place]))
     return replace(context, federation=replace(context.federation, proxies=kept))
 
 
 def add_proxy_entries(context: Context, entries: Mapping[str, Sequence[str]]) -> Context:
     """Return a context with the ``proxies`` of a mesh.yaml. An entry replaces all settings of its namespace."""
-    defaults = [f"{key}={DEFAULT}" for key in proxy_settings.SETTINGS]
+    known = {each.place: each for each in context.federation.proxies}
     for text, settings in entries.items():
         try:
-            context = change_proxy_settings(context, [_parse_place(context, text)], [*defaults, *settings])
+            place = _parse_place(context, text)
+            known[place] = proxy_settings.update(ProxySettings(place.datacenter, place.namespace), settings)
         except UsageError as error:
             error.add_note(f"this is about the entry {text!r} of proxies in mesh.yaml")
             raise
-    return context
+    return _replace_proxies(context, known) if entries else context
 
 
 def find_changed_proxies(before: Federation, after: Federation) -> list[Place]:
@@ -399,4 +404,5 @@ def list_proxy_settings(context: Context, namespaces: Sequence[str]) -> tuple[Na
             proxy_settings.describe(settings),
         )
 
-    return tuple(describe(federation.get_proxy_settings(place)) for place in sorted(places))
+    known = {each.place: each for each in federation.proxies}
+    return tuple(describe(known.get(place) or federation.get_proxy_settings(place)) for place in sorted(places))

@@ -5,7 +5,7 @@ A subclass exists only where a caller handles it differently. Messages start in 
 
 from __future__ import annotations
 
-from meshkit.base.redaction import redact
+from meshkit.base.redaction import escape_breaks, redact
 
 PULL_CHART = "helm pull consul --repo https://helm.releases.hashicorp.com --version VERSION"
 """A command that downloads the official chart."""
@@ -88,6 +88,13 @@ class _Redacted:
         return redact(getattr(error, self._name))
 
 
+class _RedactedLine(_Redacted):
+    """A redacted text that stays one line, even if it quotes a name with a line break."""
+
+    def __get__(self, error: object, owner: type | None = None) -> str:
+        return escape_breaks(super().__get__(error, owner))
+
+
 class MeshkitError(Exception):
     """An error with a hint. ``scope`` is the datacenter or kubeconfig context in which the error occurred.
 
@@ -97,8 +104,8 @@ class MeshkitError(Exception):
 
     exit_code = 1
     code = ""
-    text = _Redacted()
-    hint = _Redacted()
+    text = _RedactedLine()
+    hint = _RedactedLine()
     detail = _Redacted()
 
     def __init__(self, text: str, hint: str = "", detail: str = "", *, scope: str = "", code: str = "") -> None:
@@ -112,7 +119,7 @@ class MeshkitError(Exception):
     @property
     def message(self) -> str:
         """Return the error's text, with the scope in front of it."""
-        return f"{self.scope}: {self.text}" if self.scope else self.text
+        return f"{escape_breaks(self.scope)}: {self.text}" if self.scope else self.text
 
     def __str__(self) -> str:
         return self.message

@@ -34,14 +34,22 @@ COMMAND_REASON = "MeshkitCommand"
 """The reason of the events that record meshkit's commands."""
 
 
+def _quote_context(context: str) -> str:
+    """Quote a context for a shell. A name with control characters gets the notation $'...' of bash and zsh."""
+    if context.isprintable():
+        return shlex.quote(context)
+    escaped = re.sub(rb"[^ -~]|['\\]", lambda found: b"\\x%02x" % ord(found[0]), context.encode(errors="replace"))
+    return f"$'{escaped.decode()}'"
+
+
 def kubectl(context: str, namespace: str = "") -> str:
     """Return the start of a kubectl command for a hint."""
-    return f"kubectl --context {shlex.quote(context)}" + (f" -n {namespace}" if namespace else "")
+    return f"kubectl --context {_quote_context(context)}" + (f" -n {namespace}" if namespace else "")
 
 
 def format_helm(context: str, namespace: str) -> str:
     """Return the start of a Helm command for a hint."""
-    return f"helm --kube-context {shlex.quote(context)} -n {namespace}"
+    return f"helm --kube-context {_quote_context(context)} -n {namespace}"
 
 
 def parse_version(version: str) -> tuple[int, int] | None:

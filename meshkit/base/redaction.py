@@ -8,6 +8,7 @@ The search for known secrets compares the text only at every fifth position with
 1994). This is much faster than a regular expression with all secrets.
 
 ``escape_controls`` makes control characters visible, so that a terminal shows them instead of obeying them.
+It keeps line breaks, so texts that must be one line also pass through ``escape_breaks``.
 """
 
 from __future__ import annotations
@@ -148,13 +149,23 @@ def _index(secrets: frozenset[str]) -> KnownSecrets:
     return KnownSecrets({str(number): secret for number, secret in enumerate(secrets)})
 
 
-CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]|\r(?!\n)")
+LAYOUT = re.compile(r"[\u2028-\u202e\u2066-\u2069]")
+"""Unicode's separators of lines, and the characters that change the direction of the following text."""
+
+CONTROL = re.compile(rf"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]|\r(?!\n)|{LAYOUT.pattern}")
 """Control characters except tabs and line ends, and surrogates, which can't be encoded."""
 
+BREAK = re.compile(r"[\r\n]")
 
-def escape_controls(text: str) -> str:
+
+def escape_controls(text: str, pattern: re.Pattern[str] = CONTROL) -> str:
     """Return the text with control characters in JSON's notation, so that a JSON document keeps its meaning."""
-    return CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    return pattern.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def escape_breaks(text: str) -> str:
+    """Return a name or a message with visible line breaks, so that no part of it can pass for another line."""
+    return escape_controls(escape_controls(text, BREAK), LAYOUT)
 
 
 def escape_line(text: str) -> str:

@@ -14,6 +14,7 @@ from typing import Any
 
 import typer
 
+from meshkit.base.config.wording import MAX_KNOWN
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Observer, ignore
 from meshkit.base.process import invocation
@@ -109,12 +110,14 @@ def print_error(error: MeshkitError, *, with_notes: bool = True) -> None:
     if error.detail:
         _print_message(error.detail.rstrip(), "  ")
     parts = error.errors if isinstance(error, CombinedError) else ()
-    for part in parts:
+    for part in parts[:MAX_KNOWN]:
         _print_message(f"  - {part.message}")
         if part.detail:
             _print_message(part.detail.rstrip(), "      ")
         if part.hint:
             _print_message(f"    hint: {invocation.complete_hint(part.hint)}")
+    if len(parts) > MAX_KNOWN:
+        _print_message(f"  - and {len(parts) - MAX_KNOWN} more")
     if error.hint:
         print_hint(error.hint)
     if with_notes:

@@ -15,6 +15,7 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache, partial
 
+from meshkit.base.config.wording import limit_lines
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Observer
 from meshkit.base.process import invocation
@@ -44,7 +45,7 @@ def open_clusters(clusters: Sequence[Cluster]) -> Mapping[str, Kube]:
     if len(problems) == 1:
         raise problems[0]
     if problems:
-        lines = "\n".join(f"{p.message} ({p.hint})" for p in problems)
+        lines = "\n".join(limit_lines([f"{p.message} ({p.hint})" for p in problems]))
         kind = UsageError if all(isinstance(p, UsageError) for p in problems) else MeshkitError
         raise kind(f"can't use {len(problems)} contexts", hint="list your clusters: meshkit discover", detail=lines)
     return opened

@@ -16,12 +16,13 @@ from functools import partial
 
 from meshkit.base.config import datacenter_names, tags
 from meshkit.base.config.tags import get_file, has_tags, parse_selectors
-from meshkit.base.config.wording import format_names
+from meshkit.base.config.wording import MAX_LISTED, format_names
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
 from meshkit.base.kubernetes import NAMESPACE_LABEL
 from meshkit.base.model.federation_state import Candidate
 from meshkit.base.platforms import platform_catalog
 from meshkit.base.platforms.platform_catalog import ClusterAttributes
+from meshkit.base.redaction import escape_breaks
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.backends.kubeconfig_files import NO_CONTEXTS_HINT, read_contexts
@@ -92,7 +93,6 @@ def _get_labels(manifest: Manifest) -> dict[str, str]:
 
 
 TIMEOUT_S = 20.0
-_MAX_LISTED = 10
 
 Wanted = Mapping[str, str | None]
 
@@ -127,10 +127,11 @@ class Selection:
     def describe_skipped(self) -> list[str]:
         """Return a line for each duplicate context, and for each cluster whose tags are unknown."""
         unknown = [each for each in self.unreachable if not each.is_selected]
-        return [
+        lines = [
             *(f"{each.cluster.context}: skipped, because its tags are unknown: {each.error.text}" for each in unknown),
             *(f"{one}: skipped, because context {kept} uses the same cluster" for one, kept in self.duplicates.items()),
         ]
+        return [escape_breaks(line) for line in lines]
 
 
 def select(
@@ -206,7 +207,7 @@ def _resolve(words: Sequence[str], derived: Mapping[str, str]) -> dict[str, str]
         if context not in derived:
             context = next((each for each, known in derived.items() if known == short), "")
         if not context:
-            similar = sorted(difflib.get_close_matches(short, derived, _MAX_LISTED, cutoff=0))
+            similar = sorted(difflib.get_close_matches(short, derived, MAX_LISTED, cutoff=0))
             hint = f"use one of these contexts: {', '.join(similar)}"
             raise UsageError(f"the kubeconfig has no context {short!r}", hint=hint)
         found.setdefault(context, name or derived[context])
@@ -255,4 +256,4 @@ def _create_no_match_error(
 
 
 def _join(words: Sequence[str]) -> str:
-    return format_names(words, _MAX_LISTED)
+    return escape_breaks(format_names(words, MAX_LISTED))

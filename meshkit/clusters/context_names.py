@@ -7,8 +7,10 @@ cluster's own name, or at least three characters of the context name, if it matc
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 
 from meshkit.base.config.datacenter_names import datacenter_name
+from meshkit.base.config.wording import MAX_LISTED, format_names
 from meshkit.base.errors import UsageError
 from meshkit.base.platforms import platform_catalog
 from meshkit.base.platforms.platform_catalog import ClusterAttributes, get_catalog
@@ -26,12 +28,11 @@ def find_context(word: str, listed: Sequence[ContextEntry] | None = None) -> str
     found = read_contexts() if listed is None else listed
     if any(entry.name == word for entry in found):
         return word
-    for matches in (_is_platform, _is_name, _is_part):
-        named = [entry.name for entry in found if matches(word, entry)]
+    for list_matches in (_list_by_platform, _list_by_name, _list_by_part):
+        named = list_matches(word, found)
         if len(named) > 1:
-            raise UsageError(
-                f'"{word}" matches {len(named)} contexts: {", ".join(named)}', hint="use the full name of the context"
-            )
+            text = f'"{word}" matches {len(named)} contexts: {format_names(named, MAX_LISTED)}'
+            raise UsageError(text, hint="use the full name of the context")
         if named:
             return named[0]
     return word
@@ -45,13 +46,20 @@ def find_platform(entry: ContextEntry) -> str:
     return found.key if found else ""
 
 
-def _is_platform(word: str, entry: ContextEntry) -> bool:
-    return word.lower() in get_catalog().platforms and find_platform(entry) == word.lower()
+def _list_by_platform(word: str, entries: Sequence[ContextEntry]) -> list[str]:
+    if word.lower() not in get_catalog().platforms:
+        return []
+    return [entry.name for entry in entries if find_platform(entry) == word.lower()]
 
 
-def _is_name(word: str, entry: ContextEntry) -> bool:
-    return bool(word) and word in (platform_catalog.cluster_name(entry.name), datacenter_name(entry.name))
+def _list_by_name(word: str, entries: Sequence[ContextEntry]) -> list[str]:
+    return [entry.name for entry in entries if word and word in _derive_names(entry.name)]
 
 
-def _is_part(word: str, entry: ContextEntry) -> bool:
-    return len(word) >= MIN_PART and word in entry.name
+@cache  # each argument is compared with each context
+def _derive_names(context: str) -> tuple[str, str]:
+    return platform_catalog.cluster_name(context), datacenter_name(context)
+
+
+def _list_by_part(word: str, entries: Sequence[ContextEntry]) -> list[str]:
+    return [entry.name for entry in entries if len(word) >= MIN_PART and word in entry.name]

@@ -7,20 +7,21 @@ from typing import Any
 
 from meshkit.base.model.federation_state import Candidate
 from meshkit.base.platforms.platform_catalog import get_platform
+from meshkit.base.redaction import escape_breaks
 from meshkit.report.formatting import NOTHING, Table
 
 
 def as_table(found: Sequence[Candidate]) -> Table:
     """Return a table with a row for each kubeconfig context."""
     columns = ("context", "cloud", "region", "kubernetes", "nodes", "federation", "joins", "tags")
-    return columns, [_row(each) for each in found]
+    return columns, [tuple(map(escape_breaks, _row(each))) for each in found]
 
 
 def remarks(found: Sequence[Candidate]) -> Iterator[str]:
     """Yield the reasons why clusters are unreachable or can't join."""
     for each in found:
         if each.error or each.reason:
-            yield f"{'!' if each.error else '~'} {each.context}: {each.error or each.reason}"
+            yield escape_breaks(f"{'!' if each.error else '~'} {each.context}: {each.error or each.reason}")
 
 
 def as_json(found: Sequence[Candidate]) -> list[dict[str, Any]]:

@@ -10,6 +10,8 @@ from itertools import groupby
 from typing import Literal
 from xml.etree import ElementTree as ET
 
+from meshkit.base.redaction import escape_breaks, escape_controls
+
 NOT_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML 1.0 forbids, see https://www.w3.org/TR/xml/#charsets."""
 
@@ -44,4 +46,7 @@ def write_junit(name: str, cases: Iterable[Case], timestamp: str = "") -> str:
                 ET.SubElement(element, case.outcome, message=case.message).text = case.text or None
             elif case.text:
                 ET.SubElement(element, "system-out").text = case.text
-    return NOT_XML.sub("\N{REPLACEMENT CHARACTER}", ET.tostring(root, encoding="unicode", xml_declaration=True))
+    for element in root.iter():  # CI systems show attributes as titles
+        element.attrib = {key: escape_breaks(value) for key, value in element.attrib.items()}
+    document = ET.tostring(root, encoding="unicode", xml_declaration=True)
+    return escape_controls(NOT_XML.sub("\N{REPLACEMENT CHARACTER}", document))

@@ -1,6 +1,7 @@
 """Test the options of exposures, the settings of proxies, shared names and the isolation test, with fake clusters."""
 
 import json
+import time
 from dataclasses import replace
 from functools import partial
 
@@ -229,6 +230,15 @@ def test_mesh_yaml_and_render_contain_options_and_settings(run, world, tmp_path)
     assert after.proxies == before.proxies
     file.write_text(file.read_text().replace("cpuLimit", "cpuLimits"))
     assert "did you mean cpuLimit?" in run(f"federate -f {file}", 2).err
+
+
+def test_thousands_of_proxy_entries_take_linear_time(run, tmp_path):
+    content = yaml.safe_load(run("init").out)
+    content["proxies"] = {f"aks/team-{number}": {"workers": 2} for number in range(3000)} | {"aks/last": {"cpus": 1}}
+    (tmp_path / "mesh.yaml").write_text(json.dumps(content))
+    began = time.process_time()
+    assert "the entry 'aks/last'" in run(f"federate -f {tmp_path / 'mesh.yaml'}", 2).err
+    assert time.process_time() - began < 20  # checking all entries again after each one takes minutes
 
 
 def test_access_log_reaches_proxies_without_new_pods(run, world, fake):

@@ -149,7 +149,11 @@ FROM_POD = {"sourceLabels": ["__meta_kubernetes_pod_name"]}
         (create("VMProbe"), 1, "expected one of Probe"),
         (create("PrometheusRule"), 0, "the alerts are not imported"),
         (create("DaemonSet", spec={"template": {"spec": POD | {"hostAliases": [{}]}}}), 0, "resolve names without"),
-        (create("Secret", stringData={"b.yaml": f"{MODULES}  a: [{CANARY}"}), 1, "not imported: b.yaml:6: invalid YAML"),
+        (
+            create("Secret", stringData={"b.yaml": f"{MODULES}  a: [{CANARY}"}),
+            1,
+            "not imported: b.yaml:6: invalid YAML",
+        ),
         (create("ConfigMap", data={"b.yaml": MODULES}), 1, "blackbox.yaml:2 has a module with the same name"),
     ],
 )

@@ -16,7 +16,7 @@ MAX_LISTED = 10
 """The most suggestions or errors that a message lists."""
 
 MAX_KNOWN = 40
-"""The most valid names that a message lists. All keys of a mapping in a configuration file fit."""
+"""The most valid names or failed clusters that a message lists. All keys of a mapping in a file fit."""
 
 MIN_SIMILARITY = 0.6
 """The ratio from which difflib's documentation calls two texts close matches."""

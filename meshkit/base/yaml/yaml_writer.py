@@ -8,6 +8,7 @@ from typing import Any
 
 import yaml
 
+from meshkit.base.redaction import LAYOUT
 from meshkit.base.yaml import yaml_loader
 
 
@@ -21,7 +22,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    if any(character in text for character in "\x85\u2028\u2029"):  # YAML 1.1 treats these as line breaks
+    if "\x85" in text or LAYOUT.search(text):  # line breaks for YAML 1.1, or characters that the output filter escapes
         style = '"'
     elif "\n" in text:
         style = "|"

@@ -64,7 +64,7 @@ def create_status_error(
 ) -> MeshkitError:
     """Return the error for a response with an HTTP error status."""
     answer = _parse_status(body)
-    text = str(answer.get("message", ""))
+    text = " ".join(str(answer.get("message", "")).split())  # admission policies answer with several lines
     if not text:  # the response is probably from a proxy
         text = f"{request} returned HTTP status {status}" + (f": {_quote_body(body)}" if body.strip() else "")
     if status in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):

@@ -69,7 +69,7 @@ class Entry:
         return Path(os.path.normpath(Path(self.file).absolute().parent / path))
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Merged:
     """The entries of all valid files by name, and an error for each invalid file."""
 
@@ -178,6 +178,11 @@ def read_contexts(files: str = "", *, strict: bool = False) -> tuple[ContextEntr
     merged = merge(files)
     if strict and merged.errors:
         raise merged.errors[0]
+    return _list_contexts(merged)
+
+
+@lru_cache(maxsize=1)  # commands ask once for each argument
+def _list_contexts(merged: Merged) -> tuple[ContextEntry, ...]:
     found = []
     for name, context in merged.contexts.items():
         cluster = merged.clusters.get(context.fields.get("cluster", ""), Entry()).fields

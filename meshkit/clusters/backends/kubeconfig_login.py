@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
+from meshkit.base.config.wording import MAX_LISTED, format_names
 from meshkit.base.errors import UsageError
 from meshkit.base.platforms.platform_catalog import get_catalog
 from meshkit.clusters.backends import server_connections
@@ -52,7 +53,7 @@ def _find_entries(context: str, files: str) -> tuple[Entry, Entry]:
         text = f"found no contexts in {', '.join(get_paths(files))}"
         raise UsageError(text, hint=NO_CONTEXTS_HINT)
     if context not in merged.contexts:
-        hint = f"use one of these contexts: {', '.join(sorted(merged.contexts))}"
+        hint = f"use one of these contexts: {format_names(sorted(merged.contexts), MAX_LISTED)}"
         raise UsageError(f"the kubeconfig has no context {context!r}", hint=hint)
     names = merged.contexts[context].fields
     if names.get("cluster", "") not in merged.clusters:

@@ -16,9 +16,13 @@ from hashlib import sha256
 from html import escape
 from importlib.resources import files
 
+from meshkit.base.redaction import LAYOUT, escape_breaks, escape_controls
+
 NOT_HTML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff\ufdd0-\ufdef\ufffe\uffff]")
 """Characters that HTML forbids, see https://html.spec.whatwg.org/multipage/parsing.html#preprocessing."""
 VOID = frozenset({"meta", "input", "br", "link", "img"})
+ONE_LINE = frozenset({"h1", "h2", "h3", "th", "td", "dt", "dd", "b", "a", "code", "option", "text"})
+"""Elements for names and titles, which show a line break instead of turning it into a space."""
 
 Content = str | Iterable[str | None] | None
 
@@ -37,7 +41,9 @@ class Markup(str):
 
 def escape_text(value: str) -> Markup:
     """Return a text escaped for HTML. Return Markup unchanged."""
-    return value if isinstance(value, Markup) else Markup(escape(NOT_HTML.sub("\N{REPLACEMENT CHARACTER}", value)))
+    if isinstance(value, Markup):
+        return value
+    return Markup(escape(escape_controls(NOT_HTML.sub("\N{REPLACEMENT CHARACTER}", value), LAYOUT)))
 
 
 def join(*parts: Content) -> Markup:
@@ -61,6 +67,8 @@ def tag(name: str, /, *content: Content, **attributes: str | float | bool | None
         for key, value in attributes.items()
         if value is not None and value is not False and value != ""
     )
+    if name in ONE_LINE:
+        content = tuple(escape_breaks(part) if type(part) is str else part for part in content)
     return Markup(f"<{name}{written}>" if name in VOID else f"<{name}{written}>{join(*content)}</{name}>")
 
 
@@ -159,7 +167,7 @@ def render_page(title: str, kind: str, heading: str, summary: Content, *content:
         tag("meta", charset="utf-8"),
         tag("meta", http_equiv="Content-Security-Policy", content=policy),
         tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
-        tag("title", title),
+        tag("title", escape_breaks(title)),
         tag("style", style),
     )
     title_line = tag("p", tag("b", "meshkit"), f" {kind}", class_="kind")

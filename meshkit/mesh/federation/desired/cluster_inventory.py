@@ -13,6 +13,7 @@ from meshkit.base.config.datacenter_names import datacenter_name
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, LIGHT_CHART, Datacenter, Federation
 from meshkit.base.model.federation_state import Candidate
+from meshkit.base.redaction import escape_breaks
 from meshkit.clusters import cluster_selection
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.backends.clock import Clock
@@ -109,7 +110,7 @@ def exclude_duplicates(found: Sequence[Candidate]) -> tuple[Candidate, ...]:
 def require_joinable(chosen: Sequence[Candidate], federation: str) -> None:
     """Raise MeshkitError if a chosen cluster is unreachable, in another federation, or can't join."""
     lines = [
-        f"{each.context}: {why}"
+        escape_breaks(f"{each.context}: {why}")
         for each in chosen
         if (why := each.error or each.reason or _elsewhere(each, federation))
     ]

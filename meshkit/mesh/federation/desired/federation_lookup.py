@@ -17,12 +17,14 @@ from textwrap import indent
 
 from meshkit.base import denials
 from meshkit.base.config.datacenter_names import datacenter_name
+from meshkit.base.config.wording import MAX_KNOWN, limit_lines
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, Datacenter, Federation
 from meshkit.base.process import invocation
+from meshkit.base.redaction import escape_breaks
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.backends.kubeconfig_files import read_contexts
@@ -292,8 +294,11 @@ def choose_federation(
 def _create_search_error(name: str, namespace: str, errors: Mapping[str, MeshkitError]) -> MeshkitError:
     """Return the error for a search that found no federation, but couldn't read the clusters of these contexts."""
     wanted = f"federation {name}" if name else "a federation"
-    lines = (f"{context}: {error.text}\n{indent(error.detail, '  ')}".rstrip() for context, error in errors.items())
-    detail = "\n".join(lines)
+    lines = [
+        f"{escape_breaks(context)}: {error.text}\n{indent(error.detail, '  ')}".rstrip()
+        for context, error in errors.items()
+    ]
+    detail = "\n".join(limit_lines(lines, MAX_KNOWN))
     unreachable = [context for context, error in errors.items() if isinstance(error, UnreachableError)]
     if unreachable:
         return IncompleteSearchError(

@@ -18,6 +18,7 @@ from typing import Any
 from meshkit.base.config import config_files, proxy_settings
 from meshkit.base.config.config_files import MAX_PROBLEMS, Problem, Where, create_usage_error
 from meshkit.base.config.datacenter_names import RULE, datacenter_name, is_valid
+from meshkit.base.config.wording import MAX_KNOWN, format_names
 from meshkit.base.errors import PULL_CHART, UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation
 from meshkit.deploy.chart_files import UnusableError
@@ -228,19 +229,19 @@ def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Itera
     yield from _check_failover(data.get("failover"), entries)
     primary = data.get("primary")
     if isinstance(primary, str) and primary and primary not in entries and complete:
-        hint = f"use one of the datacenters: {', '.join(entries)}"
+        hint = f"use one of the datacenters: {format_names(list(entries), MAX_KNOWN)}"
         yield Problem(("primary",), f'there is no datacenter "{primary}"', hint)
 
 
 def _check_failover(failover: Any, datacenters: Mapping[str, Any]) -> Iterator[Problem]:
     if not isinstance(failover, Mapping):
         return
+    hint = f"use one of the datacenters: {format_names(list(datacenters), MAX_KNOWN)}"
     for service, targets in failover.items():
         if not isinstance(targets, list):
             continue
         for name in targets:
             if isinstance(name, str) and name not in datacenters:
-                hint = f"use one of the datacenters: {', '.join(datacenters)}"
                 yield Problem(("failover", service), f'there is no datacenter "{name}"', hint)
 
 
