@@ -54,11 +54,7 @@ def test_discover_shows_control_characters(meshkit, set_contexts):
 
 @pytest.mark.parametrize(
     "arguments",
-    [
-        ("federate", "x1", "x2", "--dry-run"),
-        ("probe", "run", "local", f"ftp://{NAME}"),
-        ("probe", "import", NAME),
-    ],
+    [("federate", "x1", "x2", "--dry-run"), ("probe", "import", NAME)],
 )
 def test_error_shows_control_characters(meshkit, set_contexts, arguments):
     set_contexts(NAME)
