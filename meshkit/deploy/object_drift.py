@@ -45,6 +45,16 @@ def _get_edited(live: Manifest) -> Manifest | None:
     return _get_fields(live, lambda manager: _is_among(manager, EDITORS)) or None
 
 
+def is_edited(live: Manifest) -> bool:
+    """Return whether people have set fields of an object."""
+    return _get_edited(live) is not None
+
+
+def list_edits(wanted: Manifest, live: Manifest) -> list[str]:
+    """Return a line for each wanted field that people have given another value. An upgrade undoes these changes."""
+    return list(rendered_objects.compare(wanted, _accept(wanted, live, _get_edited(live))))
+
+
 def _accept_controllers(wanted: Manifest, live: Manifest) -> Manifest:
     """Return the wanted object with the live values of the fields that controllers have taken over."""
     fields = _get_fields(live, lambda manager: not _is_among(manager, (*EDITORS, *INSTALLERS)))

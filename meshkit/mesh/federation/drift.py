@@ -59,7 +59,7 @@ def _find_changes(
     if context.state.identity() and context.state.ca_certificate():
         calls.append(partial(_find_trust_changes, context, datacenter))
         calls.append(partial(_find_release_changes, context, datacenter, get_addresses))
-        calls.append(partial(release_objects.find_hidden_damage, context, datacenter))
+        calls.append(partial(release_objects.find_hidden_damage, context, datacenter, get_addresses))
     elif datacenter.primary:  # raise the reason if that is a missing permission
         shared_state.read(context.kube[datacenter.name], datacenter.namespace)
     return collect_together(*calls)

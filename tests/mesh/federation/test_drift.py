@@ -8,18 +8,21 @@ from pathlib import Path
 
 import pytest
 
+from fakes import helm
 from fakes.federation import FakeFederation
+from fakes.releases import edit
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import list_differences
 
 PROBE = Ref("Deployment", "mesh-probe", "consul")
+SERVERS = Ref("StatefulSet", "consul-server", "consul")
 OWN_WORKLOADS = [
     PROBE,
     Ref("Deployment", "mesh-keeper", "consul"),
     Ref("Deployment", "consul-mesh-gateway", "consul"),
-    Ref("StatefulSet", "consul-server", "consul"),
+    SERVERS,
 ]
 
 
@@ -118,3 +121,48 @@ def test_missing_config_map_is_listed_unless_it_is_optional(mesh: FakeFederation
     volumes = [{"name": each["name"], "configMap": each} for each in sources]
     mesh.clusters["eks"].patch(ref, {"spec": {"template": {"spec": {"volumes": volumes}}}})
     assert list_for(mesh, "eks") == ("ConfigMap gone: missing, so new pods can't start",)
+
+
+def test_edited_config_map_is_listed_until_federate_restores_it(
+    mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ref = Ref("ConfigMap", "consul-server-config", "consul")
+    data = {"server.json": '{"log_level": "info"}'}
+    config = {"apiVersion": "v1", "kind": ref.kind, "metadata": {"name": ref.name, "namespace": "consul"}, "data": data}
+    render = helm._WORKLOADS["consul"]
+    monkeypatch.setitem(helm._WORKLOADS, "consul", lambda *arguments: [*render(*arguments), config])
+    runner.run(mesh.context())
+    cluster = mesh.clusters["eks"]
+    cluster.patch(SERVERS, {"spec": {"template": {"spec": {"volumes": [{"configMap": {"name": ref.name}}]}}}})
+    assert list_for(mesh, "eks") == ()
+
+    edit(cluster, ref, {"data": {"server.json": '{"log_level": "debug"}'}}, "kubectl-edit")
+    assert list_for(mesh, "eks") == ("ConfigMap consul-server-config: edited: data.server.json changed",)
+    assert list_for(mesh, "aks") == ()
+
+    runner.run(mesh.context())
+    assert cluster.find(ref)["data"] == data
+    assert list_for(mesh, "eks") == ()
+
+
+def test_edited_workload_is_listed(mesh: FakeFederation) -> None:
+    edit(mesh.clusters["eks"], SERVERS, {"metadata": {"labels": {"component": "other"}}})
+    (line,) = list_for(mesh, "eks")
+    assert line.startswith("StatefulSet consul-server: edited: metadata.labels.component")
+
+
+@pytest.mark.parametrize(
+    ("patch", "manager"),
+    [
+        pytest.param({"spec": {"replicas": 5}}, "kubectl", id="scaled"),
+        pytest.param(
+            {"spec": {"template": {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": "now"}}}}},
+            "kubectl-rollout",
+            id="restarted",
+        ),
+        pytest.param({"metadata": {"labels": {"component": "other"}}}, "kyverno", id="changed by a controller"),
+    ],
+)
+def test_routine_changes_are_no_edits(mesh: FakeFederation, patch: dict[str, object], manager: str) -> None:
+    edit(mesh.clusters["eks"], SERVERS, patch, manager)
+    assert list_for(mesh, "eks") == ()

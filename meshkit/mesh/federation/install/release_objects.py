@@ -1,23 +1,23 @@
 """Find the objects that a release has lost, or that it would lose in an upgrade. Helm reports neither.
 
-A release counts as deployed even if its objects were deleted or its workloads stopped. For its own charts,
+A release counts as deployed even if its objects were deleted or edited, or its workloads stopped. For its own charts,
 meshkit finds these objects and restores them. An upgrade of the Consul chart can delete data, such as a CRD that the
 chart no longer has. The user must approve that first.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_value, merge_values
 from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.clusters.protected_objects import ProtectedObjects
-from meshkit.deploy import helm_releases
+from meshkit.deploy import helm_releases, object_drift
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY, KEEPER, PROBE, SERVERS
@@ -25,20 +25,21 @@ from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_releases
 
-
-def find_deleted(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
-    """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
-    return [
-        Change("create", str(ref), datacenter.name, f"deleted or stopped in Helm release {release.name}")
-        for release, missing in _examine_releases(context, datacenter, addresses)
-        for ref in missing
-    ]
+EDITABLE = ("ConfigMap", "Deployment", "StatefulSet")
+"""The kinds in which meshkit looks for changes by hand."""
 
 
-def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Change]:
-    """Yield a stopped mesh probe, and the deleted ConfigMaps that new pods need. Requests keep working after both.
+def find_damage(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
+    """Return a change for each deleted or edited object. ``addresses`` are the gateways' addresses by datacenter."""
+    return [change for _, changes in _examine_releases(context, datacenter, addresses) for change in changes]
 
-    Unlike ``find_deleted``, this doesn't run helm.
+
+def find_hidden_damage(
+    context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
+) -> Iterator[Change]:
+    """Yield a stopped mesh probe, deleted ConfigMaps that new pods need, and edits. Requests can work despite these.
+
+    Unlike ``find_damage``, this runs helm only if people have written to a workload or to one of its ConfigMaps.
     """
     if context.federation.gitops:
         return
@@ -49,13 +50,17 @@ def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Cha
     if helm_releases.is_packaged(get_chart(federation).source.get_path(federation)):
         refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
     workloads, config_maps = call_together(
-        partial(call_each, kube.get, refs), partial(kube.list_metadata, "ConfigMap", namespace)
+        partial(call_each, kube.get, refs),
+        partial(kube.list, "ConfigMap", namespace, only=("metadata.name", "metadata.managedFields")),
     )
     if workloads[0] is None or _is_stopped(workloads[0]):
         yield Change("create", f"Deployment {PROBE}", datacenter.name, "missing or scaled to 0")
     needed = {name for each in workloads for name in _list_mounted_config_maps(each)}
-    for name in sorted(needed - {each["name"] for each in config_maps}):
+    for name in sorted(needed - {each["metadata"]["name"] for each in config_maps}):
         yield Change("create", f"ConfigMap {name}", datacenter.name, "missing, so new pods can't start")
+    used = [*filter(None, workloads), *(each for each in config_maps if each["metadata"]["name"] in needed)]
+    if any(map(object_drift.is_edited, used)) and (addresses := get_addresses()):
+        yield from (each for each in find_damage(context, datacenter, addresses) if each.action == "update")
 
 
 def _list_mounted_config_maps(workload: Manifest | None) -> list[str]:
@@ -64,37 +69,50 @@ def _list_mounted_config_maps(workload: Manifest | None) -> list[str]:
 
 
 def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
-    """Upgrade each release that lacks an object to its current values."""
-    for release, missing in _examine_releases(context, datacenter, addresses):
-        if missing:
+    """Upgrade each release with a deleted or edited object to its current values."""
+    for release, changes in _examine_releases(context, datacenter, addresses):
+        if changes:
             helm = context.helm(datacenter.name)
             helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
 
 
 def _examine_releases(
     context: Context, datacenter: Datacenter, addresses: Mapping[str, str]
-) -> list[tuple[ReleaseSpec, list[Ref]]]:
-    """Return each release with the missing objects that neither GitOps nor a due upgrade re-creates."""
+) -> list[tuple[ReleaseSpec, list[Change]]]:
+    """Return each release with the damage that neither GitOps nor a due upgrade repairs."""
     if context.federation.gitops:
         return []
     both = (
         mesh_releases.create_consul_spec(context, datacenter, addresses),
         mesh_releases.create_probe_spec(context, datacenter),
     )
-    return list(zip(both, call_each(partial(_find_missing, context, datacenter), both), strict=True))
+    return list(zip(both, call_each(partial(_examine_release, context, datacenter), both), strict=True))
 
 
-def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
+def _examine_release(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Change]:
     if not helm_releases.is_packaged(release.chart) or helm_releases.find_change(context, datacenter, release):
         return []
     rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
-    refs = [
-        Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
-        for each in rendered
-        if not mesh_releases.is_hook(each) and not _is_stopped(each)
-    ]
+    objects = [each for each in rendered if not mesh_releases.is_hook(each) and not _is_stopped(each)]
+    refs = [Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace) for each in objects]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
-    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped(item)]
+    changes = []
+    for ref, wanted, live in zip(refs, objects, found, strict=True):
+        if live is None or _is_stopped(live):
+            why = f"deleted or stopped in Helm release {release.name}"
+            changes.append(Change("create", str(ref), datacenter.name, why))
+        elif edits := _list_edits(wanted, live):
+            changes.append(Change("update", f"{ref.kind} {ref.name}", datacenter.name, f"edited: {', '.join(edits)}"))
+    return changes
+
+
+def _list_edits(wanted: Manifest, live: Manifest) -> list[str]:
+    """Return the changes by hand. Scaling is none, because undoing it could cost the servers their quorum."""
+    if wanted["kind"] not in EDITABLE:
+        return []
+    if "spec" in wanted:
+        wanted = merge_values(wanted, {"spec": {"replicas": get_value(live, "spec.replicas")}})
+    return object_drift.list_edits(wanted, live)
 
 
 def _is_stopped(item: Manifest) -> bool:

@@ -37,15 +37,15 @@ HEAD_START_S = 1.5
 
 
 def plan(context: Context) -> tuple[Change, ...]:
-    """Return the releases that are not up to date, and the objects that were deleted from the others."""
+    """Return the releases that are not up to date, and the objects that were deleted or edited in the others."""
     datacenters = context.federation.datacenters
     addresses = mesh_releases.get_gateway_addresses(context)
     if addresses is None:
         if context.federation.gitops:
             return tuple(Change("await", f"{CONSUL_RELEASE}, by GitOps", dc.name) for dc in datacenters)
         return tuple(Change("create", f"Helm release {CONSUL_RELEASE}", dc.name) for dc in datacenters)
-    deleted = context.each(lambda dc: release_objects.find_deleted(context, dc, addresses))
-    return (*_find_outdated(context, addresses), *chain.from_iterable(deleted.values()))
+    damaged = context.each(lambda dc: release_objects.find_damage(context, dc, addresses))
+    return (*_find_outdated(context, addresses), *chain.from_iterable(damaged.values()))
 
 
 def _find_outdated(context: Context, addresses: Mapping[str, str]) -> tuple[Change, ...]:
