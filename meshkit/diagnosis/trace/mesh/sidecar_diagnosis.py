@@ -187,9 +187,24 @@ def _measure(evidence: Evidence, hop: Hop) -> HopResult:
     if order(hop) > order("source sidecar") and request_progress.find_used_target(evidence):
         detail = "a failover target received the request" if hop == "service" else detail
         return HopResult(hop, "not reached", took_s=None, detail=detail)
+    if _is_envoy(hop) and all(at != hop for _, _, at in list_path_envoys(evidence)):
+        if not (observed := _describe_unread(evidence, hop)):
+            return HopResult(hop, "unknown", took_s=None, detail=detail)
+        detail = observed
     if gap := describe_gap(evidence, hop):
         return HopResult(hop, "unknown", _get_time(evidence, hop), f"{detail}; {gap}")
     return HopResult(hop, "passes", _get_time(evidence, hop), detail)
+
+
+def _is_envoy(hop: Hop) -> bool:
+    return "sidecar" in hop or "gateway" in hop
+
+
+def _describe_unread(evidence: Evidence, hop: Hop) -> str:
+    """Return what shows that an Envoy works although its state is unavailable, or an empty string."""
+    if evidence.succeeded or order(request_progress.find_last_hop(evidence)) > order(hop):
+        return "forwarded the request"
+    return "" if _get_time(evidence, hop) is None else "accepted a test connection"
 
 
 def _get_time(evidence: Evidence, hop: Hop) -> float | None:
@@ -209,7 +224,7 @@ def _get_time(evidence: Evidence, hop: Hop) -> float | None:
 
 
 def _describe(evidence: Evidence, hop: Hop) -> str:
-    if "sidecar" in hop or "gateway" in hop:
+    if _is_envoy(hop):
         proxy = next((proxy for proxy, _, at in list_path_envoys(evidence) if at == hop), None)
         if proxy is None:
             return "can't read the Envoy's admin interface"

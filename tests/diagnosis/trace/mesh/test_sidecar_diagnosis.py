@@ -464,3 +464,13 @@ def test_reason_belongs_to_the_same_datacenter() -> None:
     cause = next(cause for cause in control_plane_causes.SERVERS if cause.code == "servers_unreachable")
     texts = [finding.text for finding in MESH_PATH.evaluate(changed, cause)]
     assert texts == [f"can't reach a Consul server in {name}: {name} is down" for name in ("prod-eks", "eks")]
+
+
+def test_no_hop_passes_with_only_a_failed_read_as_its_detail() -> None:
+    cut = seen.with_source(changes.cut(source=True, destination=False)(healthy()), sidecar=None, gateway=None)
+    cut = seen.with_destination(cut, sidecar=None, gateway=None)
+
+    hops = {each.hop: (each.verdict, each.detail) for each in diagnose(cut).hops}
+
+    assert hops["source sidecar"] == ("unknown", "can't read the Envoy's admin interface")
+    assert hops["source gateway"] == ("passes", "accepted a test connection")

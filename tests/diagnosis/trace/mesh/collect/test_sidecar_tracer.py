@@ -204,7 +204,7 @@ def test_unresponsive_admin_interface_is_reported(shop: Shop) -> None:
     assert seen.destination.gateway is None
     assert "does not answer" in get_error(seen, "destination gateway")
     hops = {hop.hop: hop for hop in diagnose(seen).hops}
-    assert hops["destination gateway"].detail == "can't read the Envoy's admin interface"
+    assert hops["destination gateway"].detail == "forwarded the request"
 
 
 def test_missing_probe_agent_is_reported(shop: Shop) -> None:
