@@ -19,11 +19,7 @@ EXAMPLES = json.loads((Path(__file__).parent / "digits.json").read_text(encoding
 
 ANSWER = "return document.querySelector('#result').hidden ? '' : document.querySelector('#digit').textContent"
 ERROR = "return document.querySelector('#error').hidden ? '' : document.querySelector('#error').innerText"
-CLEAR = """
-document.querySelector('#clear').click();
-document.querySelector('#result').hidden = true;
-document.querySelector('#error').hidden = true;
-"""
+CLEAR = "document.querySelector('#clear').click()"
 SIDE = 28
 Line = list[tuple[float, float]]
 

@@ -25,6 +25,8 @@ from handwriting import CLEAR, ERROR, read_answer, read_error
 from meshkit.lab.lab_processes import wait_until
 
 FILES = Path(__file__).parent.parent / "charts" / "digits" / "files"
+ENTER = "\ue007"
+SHOWN = "return ['empty', 'result', 'error'].filter((id) => document.getElementById(id).checkVisibility())"
 OUTSIDE = """
 return [...document.body.querySelectorAll("*")].filter((each) =>
   each.checkVisibility() && each.getBoundingClientRect().right > innerWidth + 0.5).map((each) => each.outerHTML);
@@ -152,6 +154,33 @@ def test_upload_during_a_request_is_recognized(chromium: Browser, page: str, tmp
     wait_until(lambda: chromium.run("return again"), DEADLINE_S, "the upload")
     chromium.run("window.fetch = send; send(...held).then(go)")
     wait_until(lambda: read_answer(chromium) == "3", DEADLINE_S, "the uploaded digit")
+
+
+def test_clear_removes_the_answer_and_buttons_keep_the_focus(chromium: Browser, page: str) -> None:
+    chromium.show(page)
+    chromium.draw("#pad", handwriting.LINES[7])
+    chromium.run("document.querySelector('#send').focus()")
+    chromium.press(ENTER)
+    read_answer(chromium)
+    assert chromium.run("return document.activeElement.id") == "send"
+    chromium.click("#clear")
+    assert chromium.run(SHOWN) == ["empty"]
+    assert chromium.run("return document.activeElement.id") == "clear"
+
+
+def test_clear_discards_the_answer_in_flight(chromium: Browser, page: str) -> None:
+    chromium.show(page)
+    chromium.draw("#pad", handwriting.LINES[7])
+    chromium.run(f"const answered = recognize(); {CLEAR}; return answered")
+    assert chromium.run(SHOWN) == ["empty"]
+
+
+def test_stalled_port_forward_is_explained(chromium: Browser, page: str) -> None:
+    chromium.show(page)
+    chromium.run("AbortSignal.timeout = () => AbortSignal.abort()")  # the time is over at once
+    chromium.draw("#pad", handwriting.LINES[7])
+    chromium.click("#send")
+    assert read_error(chromium).startswith("The frontend does not answer")
 
 
 class Denied(BaseHTTPRequestHandler):
