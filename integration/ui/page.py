@@ -38,6 +38,20 @@ def show(chromium: Browser, address: str, **options: Any) -> None:
     until(lambda: chromium.run("return !!document.querySelector('.view .verdict')"))
 
 
+def open_view(chromium: Browser, path: str) -> None:
+    """Open another view of the page as a link does."""
+    chromium.run(
+        f"document.title = ''; history.pushState(null, '', '{path}'); dispatchEvent(new PopStateEvent('popstate'))"
+    )
+    until(lambda: chromium.run("return document.title"))
+
+
+def get_text(chromium: Browser, selector: str) -> str:
+    """Return the visible text of an element, or an empty string."""
+    found = f"const found = document.querySelector({selector!r})"
+    return str(chromium.run(f"{found}; return found?.checkVisibility() ? found.innerText : ''"))
+
+
 def press_until(chromium: Browser, key: str, selector: str) -> None:
     """Press a key until the focused element matches a selector."""
     for _ in range(60):

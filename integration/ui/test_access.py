@@ -4,9 +4,8 @@ import pytest
 from expose import conftest as exposing
 from expose.apps import CALLING, SERVING
 from federation.mesh import wait_for
-from ui.page import show, until
+from ui.page import open_view, show, until
 from ui.test_lab import read_overview, serve
-from ui.test_page import open_view
 
 from meshkit.services.expose.pod.proxy_names import BLOCKED
 

@@ -21,7 +21,7 @@ def test_map_fits_its_texts_and_leads_to_a_cluster(chromium, count):
     with serving(world) as server:
         show(chromium, server.create_address())
         assert chromium.run(CLIPPED) == []
-        assert chromium.run("return document.querySelectorAll('.node a').length") == count
+        assert chromium.run("return document.querySelectorAll('svg .node a').length") == count
         chromium.click(f".node a[href='/map/{first}']")
         until(lambda: f"Traffic of {first}" in chromium.run("return document.title"))
         assert chromium.run("return document.querySelector('.arrow.broken').dataset.key") == f"{first} {second}"

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from browser import Browser
 from contrast import CONTRAST, MIN_CONTRAST
-from ui.page import SHIFTS, is_down, press_until, show, until
+from ui.page import SHIFTS, is_down, open_view, press_until, show, until
 
 from meshkit.base.errors import MeshkitError
 from meshkit.cli.ui import _open_browser
@@ -93,14 +93,6 @@ def create_broken_world(count: int) -> World:
     world = create_world(count, down=[(names[1], names[0])], lossy=[(names[0], names[1])], silent=names[2:3])
     set_rollout(world, 1)
     return world
-
-
-def open_view(chromium: Browser, path: str) -> None:
-    """Open another view of the page as a link does."""
-    chromium.run(
-        f"document.title = ''; history.pushState(null, '', '{path}'); dispatchEvent(new PopStateEvent('popstate'))"
-    )
-    until(lambda: chromium.run("return document.title"))
 
 
 def refresh(world: World, clock: Clock, down: list[tuple[str, str]], seconds: float = 5) -> None:

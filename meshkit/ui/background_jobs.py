@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.health.federation_issues import create_route
@@ -29,6 +29,8 @@ from meshkit.ui.world import World
 
 MAX_KEPT = 50
 
+T = TypeVar("T")
+
 Key = tuple[str, ...]
 """A job's kind and arguments, such as a service's name. A new job replaces the last job with the same key."""
 
@@ -44,6 +46,8 @@ class Job:
     ended: float = 0.0
     result: Any = None
     error: MeshkitError | None = None
+    last_ended: float = 0.0
+    """The time of the result or the error, which stay while the job runs again."""
 
 
 class Jobs:
@@ -84,9 +88,18 @@ class Jobs:
                 done = replace(job, error=error)
             except Exception as error:  # noqa: BLE001, a bug must not leave the job running
                 done = replace(job, error=MeshkitError(f"internal error: {type(error).__name__}"))
+        now = self._world.now()
         with self._lock:
-            self._jobs[key] = replace(done, ended=self._world.now())
+            self._jobs[key] = replace(done, ended=now, last_ended=now)
         self._world.touch()
+
+
+@dataclass(frozen=True)
+class PathResult(Generic[T]):
+    """A trace or a measurement of a path. ``was_down`` is whether the path's scheduled probes failed at its start."""
+
+    value: T
+    was_down: bool
 
 
 @dataclass(frozen=True)

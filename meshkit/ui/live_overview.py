@@ -28,13 +28,14 @@ from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.health.health_observation import Unreadable
 from meshkit.diagnosis.health.path_results import WORKING, AgentResults, Path, State
 from meshkit.diagnosis.trace.exposed.exposed_findings import BROKEN, ExposureSummary
-from meshkit.mesh.checks.cluster_checks import REACHABLE
+from meshkit.mesh.checks.cluster_checks import DRIFT, REACHABLE
 from meshkit.mesh.federation import mesh_observation
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import Outage, Records
 from meshkit.report import status_output
 from meshkit.report.formatting import format_time
+from meshkit.report.html.latency_charts import format_clock
 from meshkit.report.probes import outage_formats
 from meshkit.report.traffic_output import Key, Rank, flow_as_json, rank_flows
 from meshkit.services.expose.pod.proxy_names import BLOCKED, DENIED, DRAINED, READY, RETIRED, UNREACHABLE
@@ -277,7 +278,15 @@ def _evaluate_world(world: World, clusters: Mapping[str, Cluster], now: float) -
     problems = (
         _describe_outage(each, clusters, now, entry) if each.code == REACHABLE.code else each for each in found.problems
     )
-    return replace(found, problems=tuple(problems))
+    return replace(found, problems=tuple(_date_drift(each, clusters) for each in problems))
+
+
+def _date_drift(problem: ListedProblem, clusters: Mapping[str, Cluster]) -> ListedProblem:
+    """Add the time of the comparison, which only users repeat, to a problem about differences."""
+    cluster = clusters.get(problem.datacenter)
+    if problem.code != DRIFT.code or not cluster or not cluster.drift.value:
+        return problem
+    return replace(problem, text=f"at the check of {format_clock(cluster.drift.at)} UTC, {problem.text}")
 
 
 def _get_state(cluster: Cluster) -> DatacenterState:

@@ -14,19 +14,18 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
-from importlib.resources import files
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from meshkit.api.plain_clusters import Connected
+from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import clients
 from meshkit.mesh.consul.config_entries import ANY, Action, Intention
-from meshkit.report.formatting import format_time
-from meshkit.report.html.markup import Markup, render_page
+from meshkit.report.html.markup import Markup
 from meshkit.services.expose.access_rules import get_label
-from meshkit.ui import live_overview
-from meshkit.ui.background_jobs import Actions, AppliedRule, Jobs
+from meshkit.ui import live_overview, saved_page
+from meshkit.ui.background_jobs import Actions, AppliedRule, Jobs, PathResult
 from meshkit.ui.cluster_readers import AccessTable
 from meshkit.ui.event_history import list_events
 from meshkit.ui.live_overview import Overview
@@ -42,7 +41,7 @@ from meshkit.ui.views import (
     traffic_views,
 )
 from meshkit.ui.watchers import ClusterWatcher, Watcher
-from meshkit.ui.world import World
+from meshkit.ui.world import FRESH_INTERVALS, World
 
 # The minimum time between two overviews, in seconds and as a multiple of the time for creating the last overview.
 MIN_AGE_S = 0.2
@@ -51,10 +50,14 @@ SHARE = 10
 DETAILS_S = 30.0
 """Seconds after which values that only one view needs are read again."""
 REQUESTS_S = 5.0
+MAX_AGE_S = FRESH_INTERVALS * DETAILS_S
+"""Seconds after which these values are no longer shown."""
 
 # The maximum numbers of running and of waiting jobs, for actions and for reads.
 ACTIONS = (2, 8)
 READS = (8, 56)
+
+T = TypeVar("T")
 
 HTML = "text/html; charset=utf-8"
 JSON = "application/json"
@@ -88,10 +91,8 @@ class ClusterPages:
         view = _call(self._views()[name], arguments, query)
         if kind == "view":
             return Answer(HTML, view)
-        style = "".join(files(__package__).joinpath(each).read_text("utf-8") for each in ("live.css", "map.css"))
         title = f"{self._world.federation.name or 'clusters'}: {name or 'overview'}"
-        when = f"· {format_time(self._world.now())}"
-        return Answer(HTML, render_page(title, when, "", None, view, extra_style=style))
+        return Answer(HTML, saved_page.render_file(title, view, self._world.now()))
 
     def post(self, path: str, body: dict[str, str]) -> Answer:
         """Start an action, such as a trace. Raise KeyError for unknown paths."""
@@ -145,12 +146,12 @@ class ClusterPages:
     def _read(self, *key: str, read: Callable[[], Any], every_s: float = DETAILS_S) -> Any:
         """Return a value that is read in the background, or an explanation while there is no value yet.
 
-        If the value is old, return it and start to read it again.
+        If the value is due, start to read it again. Meanwhile, return it unless it is older than ``MAX_AGE_S``.
         """
         job = self._reads.get(*key)
         if job is None or (job.ended and self._world.now() - job.ended > every_s):
             self._reads.start(key, read)
-        if job is None or (job.result is None and not job.error):
+        if job is None or self._world.now() - job.last_ended > MAX_AGE_S:
             return "Reading the clusters."
         return job.error.message if job.error else job.result
 
@@ -242,11 +243,26 @@ class LivePages(ClusterPages):
 
     def _check_drift(self, cluster: str) -> None:
         self._get_pair(cluster, cluster)
-        self._jobs.start(("drift", cluster), partial(self._watcher.read_drift, cluster))
+        self._world.update(cluster, is_comparing=True)  # also while the job waits for its turn
+        try:
+            self._jobs.start(("drift", cluster), partial(self._compare, cluster))
+        except MeshkitError:
+            self._world.update(cluster, is_comparing=False)
+            raise
+
+    def _compare(self, cluster: str) -> None:
+        try:
+            self._watcher.read_drift(cluster)
+        finally:
+            self._world.update(cluster, is_comparing=False)
+
+    def _examine(self, action: Callable[[str, str], T], pair: tuple[str, str]) -> PathResult[T]:
+        path = self.get_overview().paths.get(pair)
+        return PathResult(action(*pair), was_down=bool(path and path.state == "down"))
 
     def _trace(self, source: str, to: str) -> None:
         pair = self._get_pair(source, to)
-        self._jobs.start(("trace", *pair), partial(self._actions.trace, *pair))
+        self._jobs.start(("trace", *pair), partial(self._examine, self._actions.trace, pair))
 
     def _change_rule(self, action: str, source: str, destination: str) -> None:
         wanted = self._get_rule(action, source, destination)
@@ -260,7 +276,7 @@ class LivePages(ClusterPages):
 
     def _measure(self, source: str, to: str) -> None:
         pair = self._get_pair(source, to)
-        self._jobs.start(("probes", *pair), partial(self._actions.measure, *pair))
+        self._jobs.start(("probes", *pair), partial(self._examine, self._actions.measure, pair))
 
 
 def _is_for_sidecars(rule: Intention) -> bool:

@@ -4,7 +4,7 @@ The server listens on loopback, which other users of this machine and websites c
 contains a code, which the browser exchanges for a key once. Without a key, only the empty frame, the style and the
 scripts are served. Checks of the headers Host, Origin and Content-Type keep websites out.
 
-The browser loads the views into the frame. Requests for views can wait for a change (``Prefer: wait=25``), so that
+The browser loads the views into the frame. Requests for views can wait for a change (``Prefer: wait=5``), so that
 the page shows each change immediately.
 """
 
@@ -254,7 +254,9 @@ def _render_frame(sections: Sequence[str]) -> str:
         scripts,
     )
     main = tag("main", tag("p", "Loading", class_="card notice"), id="main", tabindex="-1")
-    body = tag("body", _bar(sections), main, _keys(), tag("template", _locked(), id="locked"), class_="live")
+    failure = _create_dialog("failure", tag("h2"), tag("p"))  # live.js writes why a button failed
+    locked = tag("template", _locked(), id="locked")
+    body = tag("body", _bar(sections), main, _keys(), failure, locked, class_="live")
     return f"<!doctype html>\n{tag('html', head, body, lang='en')}\n"
 
 
@@ -268,14 +270,18 @@ def _bar(sections: Sequence[str]) -> Markup:
         tag("button", "Save", type="button", data_action="save", title="Save this page as a file"),
         tag("button", "?", type="button", data_action="help", title="Keyboard shortcuts"),
         create_theme_switch(),
+        tag("p", id="outdated", role="alert"),
         class_="top",
     )
 
 
 def _keys() -> Markup:
     rows = [tag("div", tag("dt", tag("kbd", key)), tag("dd", text)) for key, text in SHORTCUTS.items()]
-    close = tag("form", tag("button", "Close"), method="dialog")
-    return tag("dialog", tag("h2", "Keyboard"), tag("dl", rows), close, id="dialog")
+    return _create_dialog("dialog", tag("h2", "Keyboard"), tag("dl", rows))
+
+
+def _create_dialog(name: str, *content: Markup) -> Markup:
+    return tag("dialog", content, tag("form", tag("button", "Close"), method="dialog"), id=name)
 
 
 def _locked() -> Markup:

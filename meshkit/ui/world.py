@@ -67,6 +67,10 @@ class Part(Generic[T]):
         """Return whether the value is too old to show the current state."""
         return now - self.at > FRESH_INTERVALS * self.interval_s
 
+    def is_current(self, now: float) -> bool:
+        """Return whether the last attempt has read a value that is not outdated."""
+        return self.value is not None and not self.error and not self.is_outdated(now)
+
 
 @dataclass(frozen=True)
 class Cluster:
@@ -82,6 +86,8 @@ class Cluster:
     """The results of the last day for the probes that the user has named."""
     outages: Part[Records] = Part()
     drift: Part[tuple[str, ...]] = Part()
+    is_comparing: bool = False
+    """Whether the drift is being read."""
     traffic: Part[ClusterTraffic] = Part()
     releases: Part[Sequence[Sighting]] = Part()
     nodes: Part[NodeReport] = Part()

@@ -63,6 +63,6 @@ def test_filter_finds_rows_beyond_the_limit() -> None:
 def test_change_shows_its_progress_and_then_its_notes() -> None:
     running = create_control(DENIAL, Job(began=100.0), 107.0, allow_changes=True)
     assert "waiting until all datacenters apply the change, 7 s" in running
-    assert "Apply" not in running
+    assert 'aria-disabled="true"' in running
     job = Job(100.0, 107.0, AppliedRule(DENIAL, "applied", ["this also blocks aks/billing"]))
     assert "this also blocks aks/billing" in create_control(DENIAL, job, 107.0, allow_changes=True)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 from bench.simulated_nodes import Network, break_node, create_nodes
 
 from fakes.federation import FakeFederation
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.base.model.federation_state import DatacenterState
+from meshkit.base.model.federation_state import DatacenterState, ListedProblem
 from meshkit.diagnosis.health.path_results import AgentResults, Measurement
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import estimate_episodes
@@ -21,7 +22,7 @@ from meshkit.ui.views.cluster_views import cluster_view
 from meshkit.ui.views.overview_view import overview
 from meshkit.ui.views.view_parts import get_link
 from meshkit.ui.world import History, Part, World
-from ui.worlds import NOW, Clock
+from ui.worlds import NOW, Clock, create_world
 
 LABELS = {"app": "mesh-probe", "component": "node-collector"}
 
@@ -99,3 +100,19 @@ def test_page_never_advises_to_replace_a_schedule():
     page = overview(create_overview_with(failing=0))
     assert "Examined 1 cluster and 1 scheduled probe." in page
     assert "meshkit probe schedule" not in page
+
+
+def test_outdated_cluster_has_no_healthy_servers():
+    clock = Clock()
+    world = create_world(2, clock=clock)
+    assert "✔" in cluster_view(create_overview(world), "aks").partition('id="servers"')[2]
+    clock.now += 600
+    assert "✔" not in cluster_view(create_overview(world), "aks")
+
+
+def test_consequence_follows_its_cause_from_another_cluster():
+    cause = ListedProblem("error", "eks → aks", "the probes fail", code="scheduled_probes_failing", datacenter="eks")
+    effect = ListedProblem("error", "links", "the queries fail", datacenter="aks", caused_by=cause.code)
+    seen = create_overview(create_world(2))
+    page = cluster_view(replace(seen, state=replace(seen.state, problems=(cause, effect))), "aks")
+    assert page.index(cause.text) < page.index(effect.text) < page.index("a consequence of the problem above")

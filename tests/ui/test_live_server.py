@@ -250,7 +250,22 @@ def test_trace_is_shown_on_its_path(server: PageServer, world: World) -> None:
     assert "traced at" not in ask(server, "/view/path/aks/eks")[1]
 
 
-def test_drift_can_be_checked_again(server: PageServer, world: World) -> None:
+def test_values_of_an_earlier_visit_are_not_shown(
+    server: PageServer, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wait_for_text(server, world, "/view/services", "shop/cart")
+    done = threading.Event()
+    monkeypatch.setattr(FakeWatcher, "read_access", lambda _: done.wait())
+    world.now.now += 60  # type: ignore[attr-defined]
+    assert "shop/cart" in ask(server, "/view/services")[1]
+    world.now.now += 60  # type: ignore[attr-defined]
+    assert "shop/cart" not in ask(server, "/view/services")[1]
+    done.set()
+
+
+def test_drift_can_be_checked_again(server: PageServer, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("meshkit.ui.live_pages.MIN_AGE_S", 0)  # with a fake clock, an overview would never expire
     assert ask(server, "/api/drift", {"cluster": "aks"})[0] == 202
     wait_for_text(server, world, "/view/cluster/aks", "1 difference")
     assert "check</button>" in ask(server, "/view/cluster/aks")[1]
+    assert "at the check of 21 Sep, 14:13:20 UTC" in ask(server, "/view/")[1]

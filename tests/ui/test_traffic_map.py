@@ -12,15 +12,15 @@ from meshkit.services.expose.traffic_flows import merge_flows
 from meshkit.ui.cluster_readers import ClusterTraffic
 from meshkit.ui.live_overview import create_overview
 from meshkit.ui.views.overview_view import verdict
-from meshkit.ui.views.traffic_map import Layout, assign_lanes, create_map
+from meshkit.ui.views.traffic_map import Layout, assign_lanes
 from meshkit.ui.views.traffic_views import list_flows
 from meshkit.ui.world import Part
-from ui.traffic_worlds import add_traffic, create_flow, set_ports
+from ui.traffic_worlds import add_traffic, create_flow, draw_picture, set_ports
 from ui.worlds import Clock, create_world, name_datacenters
 
 
 def get_arrows(seen):
-    return {pair: kind for kind, pair in re.findall(r'class="arrow (\w+)" data-key="(.+?)"', create_map(seen))}
+    return {pair: kind for kind, pair in re.findall(r'class="arrow (\w+)" data-key="(.+?)"', draw_picture(seen))}
 
 
 def test_page_without_measurements_claims_nothing():
@@ -36,6 +36,7 @@ def test_page_without_measurements_claims_nothing():
 def test_proxies_show_a_cut_before_probes_do():
     seen = create_overview(add_traffic(create_world(2), cut=[("aks", "eks")]))
     assert get_arrows(seen) == {"aks eks": "broken", "eks aks": "busy"}
+    assert "All paths" not in verdict(seen)
     assert "1 of 2 work" in verdict(seen)
 
 
@@ -47,7 +48,7 @@ def test_failed_requests_degrade_arrow():
 @pytest.mark.parametrize("drained", [["eks"], ["aks", "eks"]])
 def test_drained_clusters_are_marked(drained):
     seen = create_overview(add_traffic(create_world(2), drained=drained))
-    assert create_map(seen).count('class="node drained"') == len(drained)
+    assert draw_picture(seen).count('class="node drained"') == len(drained)
 
 
 def test_unready_member_breaks_no_path():
@@ -61,13 +62,13 @@ def test_outdated_traffic_is_not_shown():
     world = add_traffic(create_world(2, clock=clock))
     clock.now += 10
     seen = create_overview(world)
-    assert "req/s" not in create_map(seen)
+    assert "req/s" not in draw_picture(seen)
     assert "Everything works" not in verdict(seen)
 
 
 def test_lost_cluster_marks_only_itself():
     lost, *others = name_datacenters(9)
-    page = create_map(create_overview(create_world(9, down=[(name, lost) for name in others])))
+    page = draw_picture(create_overview(create_world(9, down=[(name, lost) for name in others])))
     assert re.findall(r'<li class="broken" title="(.+?):', page) == [lost]
 
 
@@ -90,8 +91,8 @@ def test_deliberate_denial_is_shown_as_no_fault():
     seen = create_overview(world)
     assert get_arrows(seen)["aks eks"] == "idle"
     assert "2 of 2 work" in verdict(seen)
-    assert "<b>denied on purpose</b>" in create_map(seen)
-    assert re.findall(r'<li class="(\w+)"', create_map(seen)) == ["served", "denied"]
+    assert "<b>denied on purpose</b>" in draw_picture(seen)
+    assert re.findall(r'<li class="(\w+)"', draw_picture(seen)) == ["served", "denied"]
     assert "<td>denied on purpose</td>" in list_flows(seen, seen.flows)
     assert 'class="bad"' not in list_flows(seen, seen.flows)
 

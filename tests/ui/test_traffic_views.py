@@ -6,9 +6,8 @@ from random import Random
 import pytest
 
 from meshkit.ui.live_overview import create_overview
-from meshkit.ui.views.traffic_map import create_map
 from meshkit.ui.views.traffic_views import list_flows
-from ui.traffic_worlds import create_flow, set_ports
+from ui.traffic_worlds import create_flow, draw_picture, set_ports
 from ui.worlds import Clock, create_world
 
 
@@ -61,10 +60,10 @@ def test_fold_calls_no_unmeasured_port_idle(page):
 
 def test_cards_show_broken_and_busy_services(page):
     page.measure(create_flow("port-70", requests=5), create_flow("port-80", state="no ready pods"))
-    names = re.findall(r'<li class="\w+" title="(port-\d+)', create_map(page.seen))
+    names = re.findall(r'<li class="\w+" title="(port-\d+)', draw_picture(page.seen))
     assert names == 2 * ["port-00", "port-01", "port-02", "port-70", "port-80"]
 
 
 def test_card_marks_errors_without_new_connections(page):
     page.measure(create_flow("port-70", protocol="tcp", errors=1))
-    assert '<li class="degraded" title="port-70: 100% errors"' in create_map(page.seen)
+    assert '<li class="degraded" title="port-70: 100% errors"' in draw_picture(page.seen)

@@ -5,6 +5,7 @@ from random import Random
 
 from meshkit.services.expose.traffic_flows import Counts, Flow
 from meshkit.ui.cluster_readers import ClusterTraffic
+from meshkit.ui.views.traffic_map import create_map
 from meshkit.ui.world import Part
 from ui.worlds import SERVICES, get_rtt_s
 
@@ -53,3 +54,8 @@ def set_ports(world, *flows, count=100):
     world.update("eks", traffic=Part(served, world.now(), interval_s=2))
     world.update("aks", traffic=Part(ClusterTraffic(tuple(found.values())), world.now(), interval_s=2))
     return world
+
+
+def draw_picture(seen):
+    """Return the map's picture, without the list that repeats it for narrow windows."""
+    return create_map(seen).partition('<div class="cards">')[0]

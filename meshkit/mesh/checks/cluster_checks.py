@@ -58,6 +58,15 @@ REACHABLE = Check(
     needs="nothing",
     codes=frozenset({"cluster_unreachable"}),
 )
+DRIFT = Check(
+    code="configuration_drift",
+    category="clusters",
+    fact="all clusters match the desired state",
+    fix="show the differences with meshkit federate --dry-run, then apply the desired state: meshkit federate",
+    detect=_find_drift,
+    needs="cluster",
+    severity="warning",
+)
 CLUSTER_CHECKS = (
     REACHABLE,
     Check(
@@ -69,15 +78,7 @@ CLUSTER_CHECKS = (
         needs="cluster",
         codes=frozenset({"clock_skew"}),
     ),
-    Check(
-        code="configuration_drift",
-        category="clusters",
-        fact="all clusters match the desired state",
-        fix="show the differences with meshkit federate --dry-run, then apply the desired state: meshkit federate",
-        detect=_find_drift,
-        needs="cluster",
-        severity="warning",
-    ),
+    DRIFT,
 )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from meshkit.probes.evaluation.connection_layers import LAYERS, MESH, NETWORK, Link
@@ -33,11 +33,15 @@ class Scale:
 
     low: float
     high: float
+    is_measured: bool = True
+    """False if there were no values, so that the limits mean nothing."""
 
     @classmethod
     def over(cls, values: Iterable[float]) -> Scale:
         """Return a scale that contains all positive values. ``high`` is at least MIN_SPAN times ``low``."""
-        known = [value for value in values if value > 0] or [1.0]
+        known = [value for value in values if value > 0]
+        if not known:
+            return replace(cls.over([1.0]), is_measured=False)
         middle = math.sqrt(min(known) * max(known))
         return cls(min(*known, middle / math.sqrt(MIN_SPAN)), max(*known, middle * math.sqrt(MIN_SPAN)))
 

@@ -248,7 +248,8 @@ def create_legend(
         tag("span", tag("i", BROKEN, class_="down"), down, class_="key"),
         tag("span", tag("i", class_="lossy"), lossy, class_="key"),
     )
-    return tag("div", tag("ol", steps), tag("span", "ms and more"), *keys, class_="legend")
+    colors = (tag("ol", steps), tag("span", "ms and more")) if scale.is_measured else ()
+    return tag("div", colors, keys, class_="legend")
 
 
 def list_pairs(report: ProbeReport, anchors: Mapping[Pair, str]) -> Markup:
@@ -329,8 +330,8 @@ def _values(summary: Summary, *, refused: bool, unhealthy: bool) -> Mapping[str,
 
 def _failures(summary: Summary) -> Iterator[Markup]:
     for number, reason in sorted(((n, reason) for reason, n in summary.reasons.items() if reason != OK), reverse=True):
-        meaning = REASONS.get(reason, "unknown reason")
-        yield tag("li", tag("b", f"{reason} ", class_="bad"), f"{count(number, 'time')}: {meaning}")
+        meaning = REASONS.get(reason, f"unknown reason ({reason})")
+        yield tag("li", tag("b", count(number, "time"), class_="bad"), f": {meaning}", title=reason)
     if summary.fault:
         yield tag("li", f"last error: {summary.fault}", class_="soft")
 

@@ -39,9 +39,9 @@ const focusCell = (links, link) => links.forEach((each) => { each.tabIndex = eac
 
 // Tab reaches one cell of each matrix. The live view calls this after each change.
 const prepare = (part) => all("table.heat", part).forEach((table) => {
-  const links = all("a", table);
+  const links = all("a[href]", table);
   const isChosen = (link) => link === document.activeElement || link.tabIndex === 0 && link.hasAttribute("tabindex");
-  focusCell(links, links.find(isChosen) ?? table.querySelector("td a"));
+  focusCell(links, links.find(isChosen) ?? table.querySelector("td a[href]"));
 });
 prepare(document);
 
@@ -52,10 +52,10 @@ document.addEventListener("keydown", (event) => {
   let link = null;
   while (table && move && cell && !link) {
     cell = table.rows[cell.parentElement.rowIndex + move[0]]?.cells[cell.cellIndex + move[1]];
-    link = cell?.querySelector("a");
+    link = cell?.querySelector("a[href]");
   }
   if (!link) return;
   event.preventDefault();
-  focusCell(all("a", table), link);
+  focusCell(all("a[href]", table), link);
   link.focus();
 });

@@ -18,7 +18,7 @@ from meshkit.report.formatting import count
 from meshkit.report.html.markup import Content, Markup, badge, facts, join, section, sign, table, tag
 from meshkit.ui.background_jobs import AppliedRule, Job
 from meshkit.ui.cluster_readers import AccessTable
-from meshkit.ui.views.view_parts import action, clock, command, fix, heading, progress, view
+from meshkit.ui.views.view_parts import action, clock, command, fix, heading, is_running, link_view, progress, view
 
 SECTION = "/services"
 MAX_ROWS = 200
@@ -91,7 +91,7 @@ def confirm_intention(wanted: Intention, intentions: Rules, control: Content) ->
         SECTION,
         heading(title, "This applies to new connections in all datacenters."),
         tag("div", change, control, class_="card notice"),
-        tag("p", tag("a", "Back to Services", href=SECTION)),
+        link_view("Back to Services", SECTION),
     )
 
 
@@ -115,7 +115,7 @@ def confirm_denial(wanted: Intention, found: AccessTable | str, control: Content
         SECTION,
         heading(title, text),
         tag("div", control, class_="card notice"),
-        tag("p", tag("a", "Back to Services", href=SECTION)),
+        link_view("Back to Services", SECTION),
         section("Access", current),
     )
 
@@ -123,7 +123,12 @@ def confirm_denial(wanted: Intention, found: AccessTable | str, control: Content
 def create_control(wanted: Intention, job: Job | None, now: float, *, allow_changes: bool) -> Markup:
     """Return the equivalent command, the progress or result of the last change, and the button that applies a rule."""
     button = action(
-        "Apply", f"/api/{wanted.action}", primary=True, source=wanted.source, destination=wanted.destination
+        "Apply",
+        f"/api/{wanted.action}",
+        primary=True,
+        is_busy=is_running(job),
+        source=wanted.source,
+        destination=wanted.destination,
     )
     hint = tag("p", "To change access on this page, start it with meshkit ui --allow-changes.", class_="soft")
     result: Content = None
@@ -131,11 +136,10 @@ def create_control(wanted: Intention, job: Job | None, now: float, *, allow_chan
         result = progress(job, now, "waiting until all datacenters apply the change")
     elif job and job.result.wanted == wanted:
         result = _describe_result(job.result, job.ended)
-    control = button if allow_changes else hint
     return join(
         command(shlex.join(["meshkit", wanted.action, wanted.source, wanted.destination])),
         result,
-        control if job is None or job.ended else None,
+        button if allow_changes else hint,
     )
 
 

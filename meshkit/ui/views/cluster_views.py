@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
+from meshkit.base.model.federation_state import CertificateState, DatacenterState, ListedProblem, ServerState
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.diagnosis.health.path_results import MIN_FAILURES, Measurement, Path
 from meshkit.mesh.consul.consul_names import SERVER_CERT
@@ -60,20 +60,32 @@ def cluster_table(seen: Overview, names: Sequence[str], most: int | None = None)
 
 def cluster_view(seen: Overview, name: str) -> Markup:
     """Return the view of one cluster."""
-    dc = seen.clusters[name].state.value
-    problems = [each for each in seen.problems if each.datacenter == name]
+    part = seen.clusters[name].state
+    dc = part.value
     return view(
         name,
         SECTION,
         heading(name),
         cluster_table(seen, [name]),
-        section("Problems", problem_list(problems, seen.now)),
+        section("Problems", problem_list(_select_problems(seen, name), seen.now)),
         section("Paths", _paths(seen, name)),
         list_targets(seen, [name]),
         section("Zones and nodes", _nodes(seen, name)),
         section("Certificates", _certificates(dc.certificates, seen.now)) if dc else None,
-        section("Servers", _servers(dc.servers)) if dc else None,
+        section("Servers", _servers(dc.servers, is_current=part.is_current(seen.now))) if dc else None,
     )
+
+
+def _select_problems(seen: Overview, name: str) -> list[ListedProblem]:
+    """Return a cluster's problems. Each consequence follows its cause, which can be in another cluster."""
+    found = []
+    cause = None
+    for each in seen.problems:
+        if not each.caused_by:
+            cause = each
+        if each.datacenter == name:
+            found += [cause or each, each]
+    return list(dict.fromkeys(found))
 
 
 def _nodes(seen: Overview, name: str) -> Content:
@@ -84,6 +96,8 @@ def _nodes(seen: Overview, name: str) -> Content:
     if part.error:
         age = f" This is the state as of {clock(part.at)}." if report else ""
         notice = tag("div", tag("p", f"Can't read the nodes: {part.error}.{age}"), fix(part.hint), class_="card notice")
+    elif report and part.is_outdated(seen.now):
+        notice = tag("p", f"Reading the nodes. This is the state as of {clock(part.at)}.", class_="card notice")
     elif report and not report.rows:
         command = fix(f"meshkit probe schedule --by node {seen.selection}".rstrip())
         text = "There are no results from the nodes. To probe from every node, run:"
@@ -140,8 +154,12 @@ def _certificates(found: Sequence[CertificateState], now: float) -> Markup:
     return table(("certificate", "valid from", "until", "time left"), rows)
 
 
-def _servers(found: Sequence[ServerState]) -> Markup:
-    return table(("server", "address"), [([sign("✔" if s.healthy else "✘"), " ", s.name], s.address) for s in found])
+def _servers(found: Sequence[ServerState], *, is_current: bool) -> Markup:
+    rows = []
+    for each in found:
+        mark = "✔" if each.healthy else "✘"
+        rows.append(([sign(mark if is_current else "?"), " ", each.name], each.address))
+    return table(("server", "address"), rows)
 
 
 def _link(name: str) -> Markup:
@@ -153,7 +171,7 @@ def _get_urgency(seen: Overview, cluster: Cluster, state: DatacenterState | None
 
 
 def _get_sign(seen: Overview, cluster: Cluster, state: DatacenterState | None) -> str:
-    if cluster.state.error or not cluster.state.value:
+    if not cluster.state.is_current(seen.now):
         return "?"
     return "✔" if seen.is_plain or (state and _is_ready(state)) else "✘"
 
@@ -190,11 +208,11 @@ def _cells(seen: Overview, cluster: Cluster, state: DatacenterState | None, usua
         f"{dc.gateway.ready} of {dc.gateway.desired}",
         [format_period(max(end - now, 0)), bar(share)] if begin else NOTHING,
         _drift(cluster),
-        f"as of {clock(part.at)}" if part.error or part.is_outdated(now) else "now",
+        "now" if part.is_current(now) else f"as of {clock(part.at)}",
     ]
     for name, value in zip(COLUMNS[1:], values, strict=True):
         if name in columns:
-            yield tag("td", value, data_label=name, class_="soft" if part.error else "")
+            yield tag("td", value, data_label=name, class_="" if part.is_current(now) else "soft")
 
 
 def _is_ready(dc: DatacenterState) -> bool:
@@ -202,14 +220,22 @@ def _is_ready(dc: DatacenterState) -> bool:
     return servers and dc.consul is not None and 0 < dc.gateway.desired == dc.gateway.ready
 
 
-def _drift(cluster: Cluster) -> Content:
-    check = action("check", "/api/drift", cluster=cluster.name)
-    if cluster.drift.error:
-        return [cluster.drift.error, " ", check]
-    if cluster.drift.value is None:
-        return check
-    differences = count(len(cluster.drift.value), "difference")
-    return [tag("a", differences, href=f"/cluster/{cluster.name}") if cluster.drift.value else "none", " ", check]
+def _drift(cluster: Cluster) -> Markup:
+    check = action("check", "/api/drift", is_busy=cluster.is_comparing, cluster=cluster.name)
+    return tag("div", check, tag("span", _describe_drift(cluster)), class_="drift")
+
+
+def _describe_drift(cluster: Cluster) -> Content:
+    """Return the progress of the comparison, or its result with its time."""
+    part = cluster.drift
+    if cluster.is_comparing:
+        return [tag("span", class_="spinner"), "comparing"]
+    if part.error:
+        return [part.error, tag("small", f"since {clock(part.failed_since)}")]
+    if part.value is None:
+        return tag("small", "not compared")
+    differences = tag("a", count(len(part.value), "difference"), href=f"/cluster/{cluster.name}")
+    return [differences if part.value else "none", tag("small", f"as of {clock(part.at)}")]
 
 
 class _Result(NamedTuple):

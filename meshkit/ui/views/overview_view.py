@@ -5,6 +5,7 @@ from __future__ import annotations
 from statistics import median
 
 from meshkit.base.model.federation_state import ListedProblem
+from meshkit.diagnosis.health.path_results import WORKING
 from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.markup import SHOWN, Markup, facts, section, sign, tag
@@ -14,7 +15,7 @@ from meshkit.ui.views.path_views import create_matrix
 from meshkit.ui.views.release_view import list_rollouts
 from meshkit.ui.views.traffic_map import create_map
 from meshkit.ui.views.traffic_views import list_flows
-from meshkit.ui.views.view_parts import SIGNS, fix, get_link, problem_list, view
+from meshkit.ui.views.view_parts import SIGNS, fix, get_link, link_view, problem_list, view
 
 # The maximum number of problems in the summary, and of clusters in the table at the bottom.
 WORST = 3
@@ -79,7 +80,7 @@ def verdict(seen: Overview) -> Markup:
         mark = "?"
         lines = [examined, f"Not measured: {unmeasured} of {pairs} paths between the clusters."]
     else:
-        lines = [examined, *(["All paths between the clusters work."] if pairs else [])]
+        lines = [examined, *(["All paths between the clusters work."] if pairs and not seen.broken else [])]
     if seen.is_complete and seen.outages and len(lines) < WORST:
         lines.append(tag("a", f"{count(len(seen.outages), 'outage')} in the last day", href="/events"))
     return tag(
@@ -92,7 +93,7 @@ def verdict(seen: Overview) -> Markup:
 
 
 def _list_figures(seen: Overview) -> Markup:
-    known = [path.median_s for path in seen.paths.values() if path.median_s and path.state != "unknown"]
+    known = [path.median_s for path in seen.paths.values() if path.median_s and path.state in WORKING]
     answering = sum(not dc.error for dc in seen.state.datacenters)
     working = len(seen.measured - seen.broken)
     watched = len(seen.measured | seen.paths.keys())
@@ -123,7 +124,7 @@ def _line(seen: Overview, found: ListedProblem) -> Markup:
 
 def _link_all(seen: Overview) -> Markup | None:
     more = len(seen.clusters) > CLUSTERS
-    return tag("p", tag("a", f"All {len(seen.clusters)} clusters", href="/clusters")) if more else None
+    return link_view(f"All {len(seen.clusters)} clusters", "/clusters") if more else None
 
 
 def _no_probes(seen: Overview) -> Markup | None:

@@ -10,22 +10,22 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
-from meshkit.diagnosis.health.path_results import Path
+from meshkit.diagnosis.health.path_results import WORKING, Path
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
-from meshkit.report.formatting import NOTHING, count, format_duration, format_share
+from meshkit.report.formatting import NOTHING, count, format_duration, format_period, format_share
 from meshkit.report.html.latency_charts import Scale, draw_layers, format_milliseconds
-from meshkit.report.html.markup import Content, Markup, badge, bullets, scroll, section, sign, tag
+from meshkit.report.html.markup import Content, Markup, badge, bullets, join, scroll, section, sign, tag
 from meshkit.report.html.probe_page import create_legend, describe_series, list_outages
 from meshkit.report.html.trace_page import hops
 from meshkit.report.trace_output import SIGNS as FINDING_SIGNS
 from meshkit.report.trace_output import VERDICTS
-from meshkit.ui.background_jobs import Job
+from meshkit.ui.background_jobs import Job, PathResult
 from meshkit.ui.live_overview import WORST_FIRST, Overview
-from meshkit.ui.views.view_parts import action, clock, fix, heading, progress, view
+from meshkit.ui.views.view_parts import action, clock, fix, heading, is_running, progress, view
 
 SIGNS = {"down": "✘", "lossy": "!", "slow": "!", "unknown": "?", "ok": "✔"}
 DENSE = 13
@@ -36,6 +36,9 @@ Groups = Mapping[str, Sequence[str]]
 
 PERIODS = {"1h": 3600.0, "6h": 21_600.0, "24h": 86_400.0, "7d": 604_800.0, "30d": 2_592_000.0}
 """The periods of a path's history that users can choose, in seconds."""
+
+CURRENT_S = 300.0
+"""Seconds after which a trace or a measurement is outdated."""
 
 STATES = {
     "ok": "works",
@@ -61,7 +64,7 @@ def ungroup(names: Sequence[str]) -> Groups:
 
 def create_matrix(seen: Overview, rows: Groups, columns: Groups) -> Markup:
     """Return a table with the latency from the datacenters in rows to those in columns."""
-    scale = Scale.over(path.median_s for path in seen.paths.values() if path.median_s)
+    scale = Scale.over(path.median_s for path in seen.paths.values() if path.median_s and path.state in WORKING)
     head = tag(
         "tr", tag("td", tag("small", "from ↓ to →")), [_name(seen, *each, scope="col") for each in columns.items()]
     )
@@ -170,17 +173,27 @@ def path_view(
     path = seen.paths.get(pair)
     back = seen.paths.get((destination, source))
     charts = history if isinstance(history, str) else list(_series(history))
+    trace = jobs.get("trace")
+    probes = jobs.get("probes")
     buttons = (
-        action("Trace now", "/api/traces", key="trace", primary=True, source=source, to=destination),
-        action("Measure once", "/api/probes", source=source, to=destination),
+        action(
+            "Trace now",
+            "/api/traces",
+            key="trace",
+            primary=True,
+            is_busy=is_running(trace),
+            source=source,
+            to=destination,
+        ),
+        action("Measure once", "/api/probes", is_busy=is_running(probes), source=source, to=destination),
     )
     return view(
         f"{SIGNS[path.state] if path else ''} {source} → {destination}",
         "/",
         heading(f"{source} → {destination}", _describe(path), *(() if seen.is_plain else buttons)),
         _suggest_trace(seen, source) if seen.is_plain else None,
-        *_trace(jobs.get("trace"), seen.now),
-        _measured(jobs.get("probes"), seen.now),
+        _show_job("Trace", "tracing the path", trace, path, seen.now),
+        _show_job("Measurement", "measuring", probes, path, seen.now),
         section("History", tag("nav", choices, class_="periods"), tag("div", charts, class_="card")),
         None if isinstance(history, str) else section("Outages", list_outages(history)),
         section("Opposite direction", tag("p", _describe(back), " ", _link(back))) if back else None,
@@ -207,18 +220,46 @@ def _link(path: Path) -> Markup:
     return tag("a", f"{path.source} → {path.destination}", href=f"/path/{path.source}/{path.destination}")
 
 
-def _trace(job: Job | None, now: float) -> Iterator[Markup | None]:
-    """Yield the progress or the result of a trace."""
-    if job is None or job.error or not job.ended:
-        yield section("Trace", progress(job, now, "tracing the path")) if job else None
-        return
-    found: Diagnosis = job.result
+def _show_job(title: str, activity: str, job: Job | None, path: Path | None, now: float) -> Markup | None:
+    """Return a section with the progress or the result of a trace or a measurement. Fold an outdated result."""
+    if job is None:
+        return None
+    if job.error or not job.ended:
+        content = progress(job, now, activity)
+    elif isinstance(job.result.value, Diagnosis):
+        content = _trace(job.result.value, job.ended)
+    else:
+        content = _measured(job.result.value, job.ended)
+    if reason := _explain_outdated(job, path, now):
+        summary = tag("summary", f"Outdated result of {clock(job.ended)}: {reason}")
+        content = tag("details", summary, content, class_="more", data_key=f"{title} {job.ended}")
+    return section(title, content)
+
+
+def _explain_outdated(job: Job, path: Path | None, now: float) -> str:
+    """Return why a job's result no longer describes the path, or an empty string."""
+    if not job.ended:
+        return ""
+    if not job.error and path and path.state != "unknown":
+        result: PathResult[Diagnosis | ProbeReport] = job.result
+        is_down = path.state == "down"
+        # Scheduled probes notice a change later than a trace does.
+        agrees = isinstance(result.value, Diagnosis) and is_down == (result.value.verdict == "broken")
+        if is_down != result.was_down and not agrees:
+            return "the path has failed since then" if is_down else "the path has recovered since then"
+    return f"it is older than {format_period(CURRENT_S)}" if now - job.ended > CURRENT_S else ""
+
+
+def _trace(found: Diagnosis, at: float) -> Markup:
     where = f" at {found.cause.hop}" if found.cause else ""
-    verdict = badge(FINDING_SIGNS[found.verdict], f"{VERDICTS[found.verdict]}{where}, traced at {clock(job.ended)}")
+    verdict = badge(FINDING_SIGNS[found.verdict], f"{VERDICTS[found.verdict]}{where}, traced at {clock(at)}")
     findings = [_finding(each) for each in ((found.cause,) if found.cause else ()) + tuple(found.other_findings)]
-    unavailable = bullets(f"{name}: {why}" for name, why in found.unavailable)
-    yield section("Trace", verdict, hops(found.hops), tag("ul", findings, class_="card problems") if findings else None)
-    yield section("Could not be checked", unavailable) if unavailable else None
+    return join(
+        verdict,
+        hops(found.hops),
+        tag("ul", findings, class_="card problems") if findings else None,
+        section("Could not be checked", bullets(f"{name}: {why}" for name, why in found.unavailable)),
+    )
 
 
 def _finding(found: Finding) -> Markup:
@@ -226,15 +267,10 @@ def _finding(found: Finding) -> Markup:
     return tag("li", sign(FINDING_SIGNS[found.severity]), tag("b", found.fact), text, data_key=found.code)
 
 
-def _measured(job: Job | None, now: float) -> Markup | None:
-    if job is None:
-        return None
-    if job.error or not job.ended:
-        return section("Measurement", progress(job, now, "measuring"))
-    report: ProbeReport = job.result
+def _measured(report: ProbeReport, at: float) -> Markup:
     problems = bullets(f"{name}: {why}" for name, why in report.missing.items())
     found = [tag("div", draw_layers(link), class_="card found") for link in report.links]
-    return section("Measurement", tag("p", f"{clock(job.ended)} UTC", class_="soft"), found, problems)
+    return join(tag("p", f"measured at {clock(at)}", class_="soft"), found, problems)
 
 
 def _series(report: ProbeReport) -> Iterator[Markup]:

@@ -74,7 +74,8 @@ def service(seen: Overview, name: str, intentions: Rules, instances: Mapping[str
             healthy = f"{ready} of {len(sidecars)}"
         upstreams = sorted({up.service for each in sidecars or () for up in each.upstreams})
         where = [sign(mark), " ", tag("a", place, href=f"/cluster/{place}")]
-        gateways = NOTHING if states[place].error else f"{gateway.ready} of {gateway.desired}"
+        is_current = seen.clusters[place].state.is_current(seen.now)
+        gateways = f"{gateway.ready} of {gateway.desired}" if is_current else NOTHING
         rows.append((where, healthy, gateways, ", ".join(upstreams) or NOTHING))
     columns = ("datacenter", "healthy instances", "gateways ready", "configured upstreams")
     text = f"Runs in {count(len(places[name]), 'datacenter')}. Other datacenters reach it through the mesh gateways."

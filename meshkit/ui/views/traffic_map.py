@@ -4,6 +4,9 @@ A card shows one cluster with its services, or a group with its clusters. The ca
 between them run in lanes: to the right above the cards, and to the left below. Labels are between two cards, where no
 arrow turns. So no label covers a card, an arrow or another label. If the lanes don't suffice, the most important
 arrows get them. All lengths are in the SVG's units.
+
+In a narrow window, the picture's texts would be too small. So map.css shows a list instead, in which each card is
+followed by its outgoing arrows.
 """
 
 from __future__ import annotations
@@ -53,23 +56,44 @@ def create_map(seen: Overview, focus: str = "") -> Markup:
         columns = 1
     cards = [_create_card(seen, names, links.get((n, n), Link()), columns) for n, names in enumerate(groups)]
     layout = Layout(len(groups), max(height for _, height in cards), assign_lanes(wanted))
+    arrows = {pair: links.get(pair, Link()) for pair in sorted(layout.lanes)}
     picture = tag(
         "svg",
         _draw_clouds(seen, groups, layout),
         [tag("foreignObject", card, **layout.get_card(n)._asdict()) for n, (card, _) in enumerate(cards)],
-        [
-            _draw_arrow(layout.get_arrow((a, b)), links.get((a, b), Link()), groups[a], groups[b])
-            for a, b in sorted(layout.lanes)
-        ],
+        [_draw_arrow(layout.get_arrow((a, b)), link, groups[a], groups[b]) for (a, b), link in arrows.items()],
         viewBox=f"0 0 {layout.width:g} {layout.height:g}",
     )
     hidden = {"arrow": len(wanted) - len(layout.lanes), "cluster": len(neighbors[MAX_CARDS - 1 :])}
     notes = [f"{count(number, f'more {noun}')} not shown." for noun, number in hidden.items() if number]
-    notes.append("Choose a cluster to see its services and paths.")
-    legend = tag("p", [tag("span", text, class_=kind) for kind, text in LEGEND.items()], tag("small", " ".join(notes)))
-    return tag(
-        "section", scroll(picture, "map"), legend, id="map", class_="map facing" if len(groups) == FACING else "map"
-    )
+    stack = _stack_cards(seen, groups, [card for card, _ in cards], arrows)
+    kind = "map facing" if len(groups) == FACING else "map"
+    return tag("section", scroll(picture, "map"), stack, _create_legend(notes), id="map", class_=kind)
+
+
+def _create_legend(notes: Sequence[str]) -> Markup:
+    advice = tag("small", " Choose a cluster to see its services and paths.", class_="live-only")
+    keys = [tag("span", text, class_=kind) for kind, text in LEGEND.items()]
+    return tag("p", keys, tag("small", " ".join(notes), advice))
+
+
+def _stack_cards(
+    seen: Overview, groups: Sequence[Sequence[str]], cards: Sequence[Markup], arrows: Mapping[Pair, Link]
+) -> Markup:
+    """Return the map for narrow windows."""
+    items = []
+    for number, (names, card) in enumerate(zip(groups, cards, strict=True)):
+        outgoing = [_list_arrow(seen, link, names, groups[b]) for (a, b), link in arrows.items() if a == number]
+        items.append(tag("div", tag("small", _get_cloud(seen, names[0])), card, outgoing, data_key=names[0]))
+    return tag("div", items, class_="cards")
+
+
+def _list_arrow(seen: Overview, link: Link, sources: Sequence[str], destinations: Sequence[str]) -> Markup:
+    name = destinations[0]
+    if len(destinations) > 1:
+        name = f"{count(len(destinations), 'cluster')} in {_get_cloud(seen, name)}"
+    label = _create_label(link, sources, destinations, tag("span", f"→ {name}"))
+    return tag("div", label, class_=f"arrow {link.kind}", data_key=destinations[0])
 
 
 def create_cluster_view(seen: Overview, name: str) -> Markup:
@@ -119,22 +143,26 @@ def _draw_clouds(seen: Overview, groups: Sequence[Sequence[str]], layout: Layout
         yield tag("g", tag("rect", rx=12, **box._asdict()), text, class_="cloud")
 
 
-def _draw_arrow(arrow: Arrow, link: Link, sources: Sequence[str], destinations: Sequence[str]) -> Markup:
+def _create_label(link: Link, sources: Sequence[str], destinations: Sequence[str], *before: Markup) -> Markup:
     first, second = describe_link(link)
     ends = [names[0] if len(names) == 1 else count(len(names), "cluster") for names in (sources, destinations)]
     pair = (sources[0], destinations[0]) if len(sources) == len(destinations) == 1 else min(link.broken, default=None)
-    label = tag(
+    return tag(
         "a",
+        before,
         tag("b", first),
         tag("small", second),
         href=f"/path/{pair[0]}/{pair[1]}" if pair else None,
         title=f"{ends[0]} → {ends[1]}",
     )
+
+
+def _draw_arrow(arrow: Arrow, link: Link, sources: Sequence[str], destinations: Sequence[str]) -> Markup:
     return tag(
         "g",
         tag("path", d=arrow.line, class_="line"),
         tag("path", d=arrow.head, class_="head"),
-        tag("foreignObject", label, **arrow.label._asdict()),
+        tag("foreignObject", _create_label(link, sources, destinations), **arrow.label._asdict()),
         class_=f"arrow {link.kind}",
         data_key=f"{sources[0]} {destinations[0]}",
     )

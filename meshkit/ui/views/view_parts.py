@@ -42,11 +42,33 @@ def command(text: str) -> Markup:
     return tag("pre", tag("code", text), button)
 
 
-def action(text: str, path: str, *, key: str = "", primary: bool = False, **body: str) -> Markup:
-    """Return a button that sends a POST request. ``body`` contains the request's values."""
+def action(text: str, path: str, *, key: str = "", primary: bool = False, is_busy: bool = False, **body: str) -> Markup:
+    """Return a button that sends a POST request. ``body`` contains the request's values.
+
+    A busy button ignores presses. Unlike a disabled one, it keeps the focus.
+    """
     values = {f"data_{name}": value for name, value in body.items()}
-    kind = "main primary" if primary else "main"
-    return tag("button", text, type="button", data_action="post", data_post=path, data_key=key, class_=kind, **values)
+    return tag(
+        "button",
+        text,
+        type="button",
+        data_action="post",
+        data_post=path,
+        data_key=key,
+        class_="main primary" if primary else "main",
+        aria_disabled="true" if is_busy else None,
+        **values,
+    )
+
+
+def is_running(job: Job | None) -> bool:
+    """Return whether a job has started and not ended."""
+    return job is not None and not job.ended
+
+
+def link_view(text: str, path: str) -> Markup:
+    """Return a paragraph with only a link, which saved files don't show."""
+    return tag("p", tag("a", text, href=path), class_="live-only")
 
 
 def problem_list(found: Sequence[ListedProblem], now: float, clusters: Collection[str] = ()) -> Markup | None:
@@ -66,7 +88,7 @@ def get_link(problem: ListedProblem, clusters: Collection[str]) -> str:
 
 def _problem(found: ListedProblem, now: float, clusters: Collection[str]) -> Markup:
     since = f"since {clock(found.since)}, {format_period(max(now - found.since, 1))}" if found.since else ""
-    advice = tag("small", f"a consequence of {found.caused_by}") if found.caused_by else fix(found.fix)
+    advice = tag("small", "a consequence of the problem above") if found.caused_by else fix(found.fix)
     text = tag("div", tag("span", found.text), tag("small", since) if since else None, advice)
     link = tag("a", "Look", href=path, class_="button") if (path := get_link(found, clusters)) else None
     return tag(
@@ -83,7 +105,8 @@ def _problem(found: ListedProblem, now: float, clusters: Collection[str]) -> Mar
 def progress(job: Job, now: float, text: str) -> Markup:
     """Return how long a job has been running, or its error."""
     if job.ended and job.error:
-        return tag("div", sign("✘"), f" {job.error.message}", fix(job.error.hint), class_="card found")
+        failure = f" failed at {clock(job.ended)}: {job.error.message}"
+        return tag("div", sign("✘"), failure, fix(job.error.hint), class_="card found")
     took = format_period(max(now - job.began, 1))
     return tag("div", tag("span", class_="spinner"), f"{text}, {took}", class_="card found")
 
