@@ -131,8 +131,9 @@ class ClusterPages:
         missing = found if isinstance(found, str) else ""
         return event_view.events(seen, list_events(seen, () if missing else found), missing)
 
-    def _show_path(self, source: str, to: str, since: str = "24h") -> Markup:
+    def _show_path(self, source: str, to: str, since: str = "") -> Markup:
         pair = self._get_pair(source, to)
+        since = since or path_views.choose_period(self.get_overview(), pair)
         period_s = path_views.PERIODS[since]
         history = self._read("history", *pair, since, read=partial(self._watcher.read_path, *pair, period_s))
         jobs = {kind: self._jobs.get(kind, *pair) for kind in ("trace", "probes")}

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from meshkit.base.model.federation_state import GatewayState
 from meshkit.ui.live_overview import as_json, create_overview
+from meshkit.ui.views import path_views
 from meshkit.ui.views.overview_view import overview
 from meshkit.ui.views.path_views import create_matrix
-from ui.worlds import NOW, Clock, create_world
+from ui.worlds import NOW, Clock, FakeWatcher, create_world
 
 
 def test_healthy_world_has_no_problems() -> None:
@@ -99,3 +101,17 @@ def test_json_has_the_promised_keys() -> None:
         "at": "",
     }
     assert paths["aks", "eks"]["p50_ms"] > 0
+
+
+def test_lossy_link_is_a_warning_whose_first_chart_shows_the_loss() -> None:
+    world = create_world(2, lossy=[("aks", "eks")])
+    seen = create_overview(world)
+    assert [(each.severity, each.subject) for each in seen.problems] == [("warning", "aks → eks")]
+    assert "5.0% lost" in path_views.create_matrix(seen, seen.groups, seen.groups)
+
+    period = path_views.choose_period(seen, ("aks", "eks"))
+    history = replace(FakeWatcher(world).read_path("aks", "eks", path_views.PERIODS[period]), outages=seen.outages)
+    first_chart = path_views.path_view(seen, ("aks", "eks"), period, history, {}).partition("other layers")[0]
+    assert (period, path_views.choose_period(seen, ("eks", "aks"))) == ("15m", "24h")
+    assert "<h4>network " in first_chart
+    assert "5.0% of the packets were lost (45 of 900)</span></figcaption>" in first_chart

@@ -27,7 +27,7 @@ AVOIDED_PODS = "avoided pods"
 APPLICATION = "application"
 """A layer, and the reason of real requests that the application itself has failed."""
 
-LARGE_PACKETS = "large_packets_dropped"
+LARGE_PACKETS = "too_big"
 """The reason of a link that delivers only small packets."""
 
 MAX_NUMBER = 1e11

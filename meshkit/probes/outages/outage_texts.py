@@ -45,7 +45,7 @@ def describe_fault(outage: Outage, *, has_mesh: bool) -> str:
     if first.is_from_proxies:
         text = describe_requests(first)
     elif first.is_of_packets:
-        text = _describe_packets(outage.lowest)
+        text = describe_packets(outage.lowest)
     elif first.kind == "down":
         text = _describe_failure(outage, has_mesh=has_mesh)
     elif first.kind == "loss":
@@ -138,7 +138,8 @@ def _join(names: Sequence[str], separator: str = ", ") -> str:
     return separator.join(names[:MAX_NAMES]) + more
 
 
-def _describe_packets(episodes: Sequence[Episode]) -> str:
+def describe_packets(episodes: Sequence[Episode]) -> str:
+    """Return what the trains of packets have shown."""
     if episodes[0].reason == LARGE_PACKETS:
         return "the link dropped large packets without an ICMP error, and delivered small ones"
     lost = sum(each.bad for each in episodes)

@@ -216,8 +216,19 @@ def draw_timeline(windows: Sequence[Summary], span: Span, outages: Sequence[Outa
     sides = tag("div", [tag("span", limit) for limit in limits], class_="sides") if most else None
     ends = tag("div", tag("span", format_clock(span[0])), tag("span", f"{format_clock(span[1])} UTC"), class_="axis")
     failures = tag("span", f"✘ {failed:,} failed", class_="bad") if failed else None
-    caption = tag("figcaption", tag("span", "latency over time: p50 (line) to p99 (band)"), failures)
+    caption = tag(
+        "figcaption", tag("span", "latency over time: p50 (line) to p99 (band)"), _describe_loss(outages), failures
+    )
     return tag("figure", caption, tag("div", tag("div", drawing, class_="plot"), sides, ends, class_="frame"))
+
+
+def _describe_loss(outages: Sequence[Outage]) -> Markup | None:
+    """Return the loss in the last stripe of lost packets. The probes alone are too few to show it."""
+    lossy = [each for each in outages if each.kind == "loss" and each.lowest[0].is_of_packets]
+    if not lossy:
+        return None
+    text = outage_texts.describe_packets(lossy[-1].lowest)
+    return tag("span", f"! from {format_clock(lossy[-1].began)}, {text}", class_="warn")
 
 
 def draw_spark(

@@ -34,7 +34,7 @@ DENSE = 13
 Groups = Mapping[str, Sequence[str]]
 """The datacenters in each row or column, by the name of the row or column."""
 
-PERIODS = {"1h": 3600.0, "6h": 21_600.0, "24h": 86_400.0, "7d": 604_800.0, "30d": 2_592_000.0}
+PERIODS = {"15m": 900.0, "1h": 3600.0, "6h": 21_600.0, "24h": 86_400.0, "7d": 604_800.0, "30d": 2_592_000.0}
 """The periods of a path's history that users can choose, in seconds."""
 
 CURRENT_S = 300.0
@@ -43,7 +43,7 @@ CURRENT_S = 300.0
 STATES = {
     "ok": "works",
     "slow": "slower than usual",
-    "lossy": "some probes fail",
+    "lossy": "loses packets or probes",
     "down": "probes fail",
     "unknown": "no recent results",
 }
@@ -74,7 +74,7 @@ def create_matrix(seen: Overview, rows: Groups, columns: Groups) -> Markup:
     ]
     kind = "heat live dense" if len(columns) >= DENSE else "heat live"
     table = tag("table", tag("thead", head), tag("tbody", body), class_=kind)
-    keys = create_legend(scale, "probes fail", "some probes fail, or latency is higher than usual")
+    keys = create_legend(scale, "probes fail", "loss, or latency is higher than usual")
     return tag("div", scroll(table, "latency matrix"), keys)
 
 
@@ -119,7 +119,7 @@ def _path_cell(seen: Overview, path: Path, scale: Scale) -> Markup:
         below = f"as of {clock(path.at)}"
     elif path.state == "lossy":
         kind = f"{kind} lossy"
-        below = f"{format_share(path.loss)} failed"
+        below = f"{format_share(path.loss)} lost"
     elif path.state == "slow":
         kind = f"{kind} lossy"
         below = f"usual {format_milliseconds(path.usual_s)}"
@@ -156,6 +156,14 @@ def _group_cell(seen: Overview, paths: Sequence[Path], names: tuple[str, str], s
 
 def _linked_cell(kind: str, content: Content, link: str, label: str) -> Markup:
     return tag("td", tag("a", content, href=link, title=label, aria_label=label), class_=kind)
+
+
+def choose_period(seen: Overview, pair: tuple[str, str]) -> str:
+    """Return the shortest period that shows a path's ongoing outage with the time before it, or else a day."""
+    path = seen.paths.get(pair)
+    if not (path and path.since):
+        return "24h"
+    return next((name for name, seconds in PERIODS.items() if seconds > 2 * (seen.now - path.since)), "30d")
 
 
 def path_view(
@@ -210,7 +218,8 @@ def _describe(path: Path | None) -> Markup:
     if path is None:
         return tag("span", sign("?"), " no probe results for this path")
     since = f" since {clock(path.since)}" if path.since else ""
-    reason = f" ({path.layer}: {REASONS.get(path.reason, path.reason)})" if path.reason else ""
+    why = f"{format_share(path.loss)} lost" if path.state == "lossy" else REASONS.get(path.reason, path.reason)
+    reason = f" ({path.layer}: {why})" if why else ""
     latency = f", median {format_duration(path.median_s)}" if path.median_s and path.state != "down" else ""
     usual = f", usually {format_duration(path.usual_s)}" if path.usual_s else ""
     return tag("span", sign(SIGNS[path.state]), f" {STATES[path.state]}{since}{reason}{latency}{usual}")
@@ -274,11 +283,15 @@ def _measured(report: ProbeReport, at: float) -> Markup:
 
 
 def _series(report: ProbeReport) -> Iterator[Markup]:
-    """Yield the layers and the history of the highest layer. The histories of other layers are collapsed."""
+    """Yield the layers and one history, with the others collapsed. It is that of the last outage, or the highest one."""
     for link in report.links:
         yield tag("div", draw_layers(link), class_="found")
     order = list(LAYERS)
-    found = sorted(report.summaries.values(), key=lambda summary: -order.index(summary.series.probe))
+    last = max(report.outages, key=lambda each: (each.recovered is None, each.began), default=None)
+    first = last.layer if last else ""
+    found = sorted(
+        report.summaries.values(), key=lambda each: (each.series.probe != first, -order.index(each.series.probe))
+    )
     series = [describe_series(report, summary) for summary in found]
     yield from series[:1]
     if series[1:]:

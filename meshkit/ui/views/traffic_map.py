@@ -196,7 +196,7 @@ def describe_link(link: Link) -> tuple[str, str]:
     if traffic and is_busy(traffic):
         return mark + _format_rate(link), rtt
     if mark:
-        return "! probes lost" if any(path.state == "lossy" for path in link.paths) else "! slow", rtt
+        return "! loss" if any(path.state == "lossy" for path in link.paths) else "! slow", rtt
     return _format_rate(link) or "probes pass", rtt
 
 
