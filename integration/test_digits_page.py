@@ -152,7 +152,7 @@ def test_upload_during_a_request_is_recognized(chromium: Browser, page: str, tmp
     chromium.click("#send")
     chromium.upload("#file", handwriting.write_png(tmp_path / "3.png", handwriting.read_pixels(3)))
     wait_until(lambda: chromium.run("return again"), DEADLINE_S, "the upload")
-    chromium.run("window.fetch = send; send(...held).then(go)")
+    chromium.run("window.fetch = send; go(send(...held))")
     wait_until(lambda: read_answer(chromium) == "3", DEADLINE_S, "the uploaded digit")
 
 
