@@ -19,13 +19,13 @@ def world(federated):
     made = World(federated.lab)
     made.install()
     made.create_secrets()
-    federated.meshkit("expose", f"{SECOND}/{SHOP}/web", f"--to={FIRST}/{SHOP}", "--as=far")
+    federated.meshkit("expose", f"{SECOND}/{SHOP}/web", f"--to={FIRST}/{SHOP}", "--as=far", "--allow-namespace=consul")
     url = f"http://far.{SHOP}.svc/large"
     made.schedule(every_s=5, entry=f'{{name: far, from: {FIRST}, http: {{url: "{url}"}}, every: 5s}}')
     wait_for_probes(federated)
     yield made
     for name in made.names:
-        made.lab.kubectl(name, "delete", "namespace", SHOP, "--wait=false")
+        made.lab.kubectl(name, "delete", "namespace", SHOP)
 
 
 def wait_for_messages(world, earlier):
