@@ -259,7 +259,7 @@ class Mesh(ExitStack):
         return self.pods[replace(self.caller_place, datacenter=datacenter)]
 
     def expose(self, name, protocol, options=None, state="ready", **targets):
-        """Expose the ports of the pods in each datacenter. Return the caller's port. Exposure gets ``options``."""
+        """Expose the pods of each datacenter, by port or by address and port. Return the caller's port."""
         port = reserve_port()
         self.targets[name] = targets
         exposure = Exposure(
@@ -365,13 +365,14 @@ class Mesh(ExitStack):
         for name, targets in self.targets.items():
             ports = targets.get(place.datacenter, [])
             for number, port in enumerate([ports] if isinstance(ports, int) else ports):
-                yield create_slice(NAMESPACE, name, {"port": port}, f"{name}-{number}")
+                address, target = port if isinstance(port, tuple) else ("127.0.0.1", port)
+                yield create_slice(NAMESPACE, name, {"port": target}, f"{name}-{number}", address)
 
 
-def create_slice(namespace, service, port, hostname):
+def create_slice(namespace, service, port, hostname, address="127.0.0.1"):
     return {
         "metadata": {"namespace": namespace, "labels": {"kubernetes.io/service-name": service}},
         "addressType": "IPv4",
         "ports": [port],
-        "endpoints": [{"addresses": ["127.0.0.1"], "hostname": hostname}],
+        "endpoints": [{"addresses": [address], "hostname": hostname, "targetRef": {"name": hostname}}],
     }

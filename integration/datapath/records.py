@@ -4,12 +4,13 @@ import socket
 import threading
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from http.client import HTTPConnection, HTTPException
 
 from datapath.mesh import wait_for
 from datapath.sockets import WAIT_S, Server, reset
 
-from meshkit.services.expose.requests import record_reader
+from meshkit.services.expose.requests import record_reader, unusual_answers
 
 CLIENT = "127.0.0.2"
 """The proxies have the address 127.0.0.1, and don't record their own connections."""
@@ -39,7 +40,9 @@ def read_record(mesh, name):
             for place, pod in mesh.pods.items()
         ]
 
-    return record_reader.join(read("calling"), read("serving"))
+    record = record_reader.join(read("calling"), read("serving"))
+    keys = record_reader.list_compared_keys(mesh.exposures[name].split())
+    return replace(record, requests=unusual_answers.mark(record.requests, keys))
 
 
 def wait_for_requests(mesh, name, number):

@@ -21,7 +21,7 @@ class Handler(BaseHTTPRequestHandler):
         pod = self.server
         pod.paths[self.path] += 1
         pod.headers.update(map(str.lower, self.headers))
-        status = pod.status
+        status = pod.statuses.get(self.path.split("/")[1], pod.status)
         if status == HANG or self.path == "/poll":
             with suppress(OSError):
                 self.rfile.read(1)
@@ -36,23 +36,28 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class WebPod(ThreadingHTTPServer):
-    """A server with the paths and the names of the headers that it has received."""
+    """A server with the paths and the names of the headers that it has received.
+
+    ``statuses`` replaces its status for the paths with a first segment.
+    """
 
     request_queue_size = 128
 
-    def __init__(self, port):
-        super().__init__(("127.0.0.1", port), Handler)
+    def __init__(self, port, address="127.0.0.1"):
+        super().__init__((address, port), Handler)
         self.port = self.server_port
         self.name = f"pod-{self.port}"
         self.status = 200
+        self.statuses = {}
         self.paths = Counter()
         self.headers = set()
 
 
 @contextmanager
-def run_pods(count, port=0):
+def run_pods(count, port=0, address="127.0.0.1"):
+    """Yield running pods. In ``address``, ``{}`` stands for a pod's number."""
     with ExitStack() as stack:
-        pods = [stack.enter_context(WebPod(port)) for _ in range(count)]
+        pods = [stack.enter_context(WebPod(port, address.format(number + 1))) for number in range(count)]
         for pod in pods:
             threading.Thread(target=pod.serve_forever, args=(0.05,), daemon=True).start()
             stack.callback(pod.shutdown)

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import NamedTuple, NoReturn
 
 from meshkit.base import denials
@@ -27,6 +28,7 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import export_reader
 from meshkit.services.expose import desired_exposures, proxy_status
+from meshkit.services.expose.pod.status_page import describe_difference
 from meshkit.services.expose.prices import Prices
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import RecordedRequest
@@ -98,6 +100,26 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         missing=missing,
         prices=prices.origin,
         unpriced=tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
+        differing_pods=_read_differing_pods(selection, flows),
+    )
+
+
+def _read_differing_pods(selection: Selection, flows: Sequence[Flow]) -> tuple[str, ...]:
+    """Ask the serving proxies of the HTTP ports with requests. The callers' counters don't show single pods."""
+    used = {(each.service, each.port, each.destination) for each in flows if each.total.requests}
+    ports = [
+        (exposure, port, place)
+        for exposure in selection.chosen
+        for port, place in product(exposure.ports, exposure.servers)
+        if port.protocol != "tcp" and (exposure.traffic_name, port.port, place.datacenter) in used
+    ]
+    known = {dc.name for dc in selection.context.clusters}
+    places = {place for _, _, place in ports if place.datacenter in known}
+    statuses, _ = proxy_status.read_places(selection.context, places)  # a team may read only the calling side
+    return tuple(
+        f"{exposure.traffic_name}:{port.port} in {place.datacenter}: {describe_difference(pod)}"
+        for exposure, port, place in ports
+        for pod in proxy_status.merge_differing_pods(statuses.get(place, {}).values(), exposure.get_key(port))
     )
 
 

@@ -117,13 +117,14 @@ def _print_traffic(found: TrafficReport, service: str, prices: Sequence[str], ou
         console.print_text(f"\n{traffic_output.describe_total_cost(found)}")
     elif found.flows:
         console.print_table(*traffic_output.as_table(found))
-        console.print_text("\n".join(["", *traffic_output.describe_resets(found), traffic_output.describe_cost(found)]))
+        notes = [*found.differing_pods, *traffic_output.describe_resets(found), traffic_output.describe_cost(found)]
+        console.print_text("\n".join(["", *notes]))
         if found.unpriced:
             options = [*prices, *(f"{name}=0.09" for name in found.unpriced)]
             console.say(
                 invocation.complete_hint(f"set US dollars per GiB: meshkit traffic --price {' --price '.join(options)}")
             )
-        if any(flow.window.lost for flow in found.flows):
+        if found.differing_pods or any(flow.window.lost for flow in found.flows):
             command = " ".join(filter(None, ["meshkit traffic", service, "--requests"]))
             console.say(invocation.complete_hint(f"see which requests fail, and why: {command}"))
     elif service and not found.missing:

@@ -115,6 +115,7 @@ def as_json(report: TrafficReport) -> dict[str, Any]:
         "estimated_monthly_usd": _round(report.estimated_monthly_usd),
         "prices": report.prices,
         "unpriced": list(report.unpriced),
+        "differing_pods": list(report.differing_pods),
         "missing": dict(report.missing),
     }
 

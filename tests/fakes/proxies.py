@@ -146,6 +146,7 @@ class FakeProxies:
             "undelivered": {},
             "outcomes": {},
             "avoided_pods": {},
+            "differing_pods": {},
             "withdrawn": "",
             "failing_handshakes": [],
             "exports": {port["key"]: get_state(port, here) for port in config["exports"]},

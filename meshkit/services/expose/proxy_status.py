@@ -30,6 +30,7 @@ from meshkit.services.expose.pod.status_page import (
     REQUIRED_KEYS,
     AvoidedPod,
     DestinationStatus,
+    DifferingPod,
     ProxyStatus,
     is_blocked,
 )
@@ -210,6 +211,19 @@ def merge_avoided_pods(reported: Iterable[AvoidedPod]) -> list[AvoidedPod]:
     """Return each pod once, with the report of the proxy that has counted the most failures."""
     by_address = {each["address"]: each for each in sorted(reported, key=lambda each: each["outcomes"]["failed"])}
     return [by_address[address] for address in sorted(by_address)]
+
+
+def merge_differing_pods(pages: Iterable[ProxyStatus], key: str) -> list[DifferingPod]:
+    """Return each differing pod of a served port once, with the requests of all proxies that report its answer."""
+    merged: dict[str, DifferingPod] = {}
+    reported = (pod for page in pages for pod in page.get("differing_pods", {}).get(key, ()))
+    for pod in sorted(reported, key=lambda each: (each["is_rejecting"], each["unusual"]), reverse=True):
+        if pod["address"] not in merged:
+            merged[pod["address"]] = pod.copy()
+        elif (known := merged[pod["address"]])["status"] == pod["status"]:
+            known["requests"] += pod["requests"]
+            known["unusual"] += pod["unusual"]
+    return [merged[address] for address in sorted(merged)]
 
 
 def find_avoided_name(avoided: AvoidedPod, pods: Iterable[Manifest]) -> str:

@@ -139,6 +139,8 @@ class TrafficReport:
     prices: str
     """The origin and the date of the prices."""
     unpriced: tuple[str, ...] = ()
+    differing_pods: tuple[str, ...] = ()
+    """A sentence for each pod that rejects or redirects requests that its siblings accept. These are no ``errors``."""
 
     @property
     def estimated_monthly_usd(self) -> float | None:

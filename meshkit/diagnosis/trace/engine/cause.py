@@ -250,7 +250,12 @@ FAMILIES: dict[str, tuple[str, ...]] = {
         "mesh_policy_denies",
     ),
     "no ready pods": ("health_critical", "application_no_pods", "destination_not_ready", "service_no_pods"),
-    "one failing pod": ("instance_unreachable", "application_pod_avoided", "endpoint_failing"),
+    "one failing pod": (
+        "instance_unreachable",
+        "application_pod_avoided",
+        "application_pod_differs",
+        "endpoint_failing",
+    ),
     "no listener": (
         "service_not_listening",
         "wrong_port",

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.problems import BREAKING, Hop
 from meshkit.base.protocols.protocol_catalog import TITLES
@@ -26,10 +27,11 @@ from meshkit.diagnosis.trace.exposed import connection_legs
 from meshkit.diagnosis.trace.exposed.causes import partial_fault_causes
 from meshkit.diagnosis.trace.exposed.causes.exposed_application_causes import list_path_restarts
 from meshkit.diagnosis.trace.exposed.causes.import_causes import EGRESS_DENIED
-from meshkit.diagnosis.trace.exposed.causes.partial_fault_causes import ENTRY_HOPS
+from meshkit.diagnosis.trace.exposed.causes.partial_fault_causes import ENTRY_HOPS, MAX_NAMED
 from meshkit.diagnosis.trace.exposed.connection_legs import Entry
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, HOP_TESTS, NETWORK, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH, find_causes
+from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 from meshkit.services.expose.requests import shared_traits
 
@@ -241,17 +243,34 @@ def _measure_application(evidence: ExposedEvidence) -> HopResult:
     if evidence.recorded is None:
         calls = "the real calls could not be read"
     elif verdict != "passes":
-        calls += ", too few to show a partial fault"
+        calls += _describe_gap(evidence)
     return HopResult("service", verdict, answer["seconds"], f"{_describe_answer(evidence)} in {receivers}; {calls}")
 
 
 def _weigh_requests(evidence: ExposedEvidence) -> HopVerdict:
     """Return whether each ready pod had enough real requests. Only those show faults of single paths or users."""
+    has_enough = shared_traits.add_weights(evidence.recorded or ()) >= MIN_REQUESTS
+    return "passes" if has_enough and not _list_rare_pods(evidence) else "unknown"
+
+
+def _list_rare_pods(evidence: ExposedEvidence) -> list[str]:
+    """Return the ready pods with too few real requests. An avoided pod has few because its fault is known."""
     by_pod = Counter[str]()
     for each in evidence.recorded or ():
         by_pod[each.pod] += round(each.weight)
-    has_all = all(by_pod[get_name(pod)] >= MIN_POD_REQUESTS for pod in evidence.application.pods if is_ready(pod))
-    return "passes" if has_all and by_pod.total() >= MIN_REQUESTS else "unknown"
+    pods = evidence.application.pods
+    avoided = {proxy_status.find_avoided_name(each, pods) for each in evidence.avoided}
+    names = (get_name(pod) for pod in pods if is_ready(pod))
+    return [name for name in names if by_pod[name] < MIN_POD_REQUESTS and name not in avoided]
+
+
+def _describe_gap(evidence: ExposedEvidence) -> str:
+    """Return the end of a sentence on why the real requests can't rule out a partial fault."""
+    if shared_traits.group_bad(evidence.recorded or ()):  # they do show one
+        return ""
+    if shared_traits.add_weights(evidence.recorded or ()) < MIN_REQUESTS:
+        return ", too few to show a partial fault"
+    return f", but too few at pod {format_names(_list_rare_pods(evidence), MAX_NAMED)} to show a partial fault"
 
 
 def _describe_answer(evidence: ExposedEvidence) -> str:

@@ -28,10 +28,18 @@ from meshkit.diagnosis.trace.exposed.connection_legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.access_rules import AccessRules, Block
+from meshkit.services.expose.pod.differing_pods import Level, Status
 from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
-from meshkit.services.expose.pod.status_page import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
+from meshkit.services.expose.pod.status_page import (
+    AvoidedPod,
+    DestinationStatus,
+    DifferingPod,
+    Outcomes,
+    ProxyStatus,
+    is_failing,
+)
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 from meshkit.services.expose.requests.recorded_requests import APPLICATION, OK, RecordedRequest
 
@@ -51,6 +59,13 @@ RECORD = "recorded requests"
 def has_failed(answer: Json) -> bool:
     """Return whether a test request got no response, a proxy's error or a server error."""
     return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
+
+
+def find_rejecting(answers: Mapping[str, Json]) -> dict[str, int]:
+    """Return the status of each address that rejects or redirects a request that another address accepts."""
+    levels = {at: Status(each["status"]).level for at, each in answers.items() if not has_failed(each)}
+    best = min(levels.values(), default=Level.FAILED)
+    return {at: answers[at]["status"] for at, level in levels.items() if best < level < Level.FAILED}
 
 
 @dataclass(frozen=True)
@@ -246,6 +261,11 @@ class ExposedEvidence:
         return proxy_status.merge_avoided_pods(pod for each in by_port for pod in each.get(self.path.key, ()))
 
     @property
+    def differing(self) -> list[DifferingPod]:
+        """The pods that reject or redirect real requests that their siblings accept."""
+        return proxy_status.merge_differing_pods(self.destination.serving.values(), self.path.key)
+
+    @property
     def error(self) -> str:
         """The reason why the request failed, after ``client``, ``source``, ``destination`` or ``application``."""
         return str(self.answer["error"]) if self.answer else ""
@@ -331,6 +351,11 @@ class ExposedEvidence:
         return {at: each for at, each in connected.items() if has_failed(each)}
 
     @property
+    def rejected_directly(self) -> dict[str, int]:
+        """The statuses with which addresses have rejected or redirected the request, if another one has accepted it."""
+        return find_rejecting(self.direct)
+
+    @property
     def affected(self) -> list[str]:
         """The application's addresses whose connections fail, or else whose requests fail or are slow."""
         unconnected = [at for at, result in self.connections.items() if result != CONNECTED]
@@ -351,7 +376,9 @@ class ExposedEvidence:
     def _is_failure_elsewhere(self, pods: Collection[str]) -> bool:
         """Return whether other pods fail real requests too. One test for each pod then picks pods by chance."""
         bad = [
-            each.pod for each in self.recent_requests if each.outcome != OK and each.stage == APPLICATION and each.pod
+            each.pod
+            for each in self.recent_requests
+            if each.outcome != OK and each.stage == APPLICATION and each.pod and not each.is_unusual
         ]
         others = sum(pod not in pods for pod in bad)
         return bool(pods) and is_failing(Outcomes(requests=len(bad), failed=others, unanswered=0))

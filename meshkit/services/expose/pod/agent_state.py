@@ -18,7 +18,7 @@ from meshkit.services.expose.pod.proxy_names import CONTROLLER_EXPOSURES
 from meshkit.services.expose.pod.proxy_view import Address, Avoidance, Import, View
 from meshkit.services.expose.pod.recent_outcomes import Failures
 from meshkit.services.expose.pod.record_format import Sampling
-from meshkit.services.expose.pod.status_page import Outcomes, Series
+from meshkit.services.expose.pod.status_page import DifferingPod, Outcomes, Series
 
 
 class MissingObjectError(ProgramError):
@@ -66,6 +66,7 @@ class Snapshot:
     """The imports with recent failed or slow requests."""
     failures: Mapping[str, Failures] = field(default_factory=dict)
     """The failures of the last minute by import, also while no datacenter is ready."""
+    differing_pods: Mapping[str, Sequence[DifferingPod]] = field(default_factory=dict)
     abandoned: Mapping[tuple[str, str], int] = field(default_factory=dict)
     """The requests that got no response, by port and serving datacenter. That of a served port is empty."""
     failed_connections: Mapping[str, int] = field(default_factory=dict)
@@ -129,6 +130,7 @@ class Observations(TypedDict, total=False):
     limits_reached_at: Mapping[str, float]
     outcomes: Mapping[str, Outcomes]
     failures: Mapping[str, Failures]
+    differing_pods: Mapping[str, Sequence[DifferingPod]]
     abandoned: Mapping[tuple[str, str], int]
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]

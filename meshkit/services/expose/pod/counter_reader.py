@@ -50,6 +50,7 @@ class CounterReader:
             limits_reached_at=self._refusals.add(found),
             outcomes=self._outcomes.summarize(),
             failures=self._outcomes.find_failures(),
+            differing_pods=self._recorder.find_differing_pods(),
             abandoned=_count_abandoned(snapshot, results),
             failed_connections=self_tests.count_failed_connections(snapshot.view, found),
         )

@@ -51,6 +51,21 @@ AFTER_PATH = re.compile(r"[?#;]")
 GRPC_FAILURES = {2: "UNKNOWN", 4: "DEADLINE_EXCEEDED", 13: "INTERNAL", 14: "UNAVAILABLE", 15: "DATA_LOSS"}
 """UNIMPLEMENTED is no failure, because clients use it to discover optional services."""
 
+GRPC_REJECTIONS = {
+    1: "CANCELLED",
+    3: "INVALID_ARGUMENT",
+    5: "NOT_FOUND",
+    6: "ALREADY_EXISTS",
+    7: "PERMISSION_DENIED",
+    8: "RESOURCE_EXHAUSTED",
+    9: "FAILED_PRECONDITION",
+    10: "ABORTED",
+    11: "OUT_OF_RANGE",
+    12: "UNIMPLEMENTED",
+    16: "UNAUTHENTICATED",
+}
+"""The other statuses, which callers can cause."""
+
 SMALL_BYTES = 16 << 10
 """A body of this size needs about one round trip. The time of a larger one depends on its size and its reader."""
 
@@ -134,17 +149,18 @@ def parse_request(line: str) -> RequestLine:
     datacenter = fields.get("peer", "").partition("/dc/")[2].partition("/")[0]
     request_id = ID.match(fields["id"])
     trace_id = TRACE_ID.search(fields["trace"])
+    grpc = fields["grpc"].strip("-")
     entry = parse_common(fields["key"], side, fields["common"])._replace(
         id=request_id[0] if request_id else "",
         datacenter=cluster.rpartition(".")[2] if cluster.startswith("to.") else datacenter,
         method=escape(fields["method"]),
         path=escape(AFTER_PATH.split(fields["path"])[0]),
         status=int(status),
+        grpc_status=int(grpc) if grpc.isdecimal() else 0,
         trace_id=(trace_id[1] or trace_id[2]) if trace_id else "",
     )
     if gateway := fields.get("gateway"):
         entry = entry._replace(downstream=gateway)
-    grpc = fields["grpc"].strip("-")
     is_tunnel = bool(fields["upgrade"]) or entry.method == "CONNECT"
     has_no_body = entry.method in ("", "GET", "HEAD") and not entry.request_bytes
     return RequestLine(
@@ -154,7 +170,7 @@ def parse_request(line: str) -> RequestLine:
         flags=flags.strip("-"),
         details=fields["details"],
         error=fields["error"],
-        grpc_failure=GRPC_FAILURES.get(int(grpc), "") if grpc.isdecimal() else "",
+        grpc_failure=GRPC_FAILURES.get(entry.grpc_status, ""),
         can_overflow=cluster.startswith("overflow."),
         is_tunnel=is_tunnel,
         has_small_request=not is_tunnel and (has_no_body or _is_small(fields["request_length"])),

@@ -54,8 +54,10 @@ AVOID_LOST_PODS: Json = {
 }
 """Settings that try another pod soon, and skip a pod after two failed connections. No response counts as a failure."""
 
-COMPARE_PODS: Json = {"lb_policy": "RANDOM", "track_cluster_stats": {"per_endpoint_stats": True}}
+CHOOSE_AT_RANDOM: Json = {"lb_policy": "RANDOM"}
 """Like kube-proxy, choose at random. In turns, one pod could get all long polls of a client, or all bad requests."""
+
+COUNT_BY_POD: Json = {"track_cluster_stats": {"per_endpoint_stats": True}}
 
 TRIAL_PERCENT = 3
 """The share of the requests that all pods on trial get together."""
@@ -68,9 +70,14 @@ def get_serving_attempts(export: Export) -> Attempts:
 
 def can_compare_pods(view: View, export: Export) -> bool:
     """Return whether answers can reveal a bad pod. With affinity, each pod gets the requests of other clients."""
-    if export["protocol"] == "tcp" or export["host"] or has_affinity(export) or export.get("keeps_failing_pods"):
+    if export["protocol"] == "tcp" or export["host"] or has_affinity(export):
         return False
     return len(view.find_endpoints(export)) > 1
+
+
+def can_avoid_pods(view: View, export: Export) -> bool:
+    """Return whether the proxy avoids the pods that hang or fail."""
+    return not export.get("keeps_failing_pods") and can_compare_pods(view, export)
 
 
 def create_application_cluster(view: View, export: Export) -> Json:
@@ -94,7 +101,9 @@ def _create_pod_cluster(view: View, export: Export, name: str) -> Json:
     if has_affinity(export):
         cluster |= envoy_affinity.create_ring(len(pods))
     if can_compare_pods(view, export):
-        cluster |= COMPARE_PODS
+        cluster |= CHOOSE_AT_RANDOM
+    if can_avoid_pods(view, export):
+        cluster |= COUNT_BY_POD
         cluster["load_assignment"] |= _choose_pods(pods, view.avoided_pods.get(export["key"], {}))
     return cluster
 

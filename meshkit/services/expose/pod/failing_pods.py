@@ -19,7 +19,7 @@ from typing import NamedTuple
 from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.agent_state import SharedState
-from meshkit.services.expose.pod.envoy_serving import can_compare_pods
+from meshkit.services.expose.pod.envoy_serving import can_avoid_pods
 from meshkit.services.expose.pod.proxy_view import Address, Avoidance
 from meshkit.services.expose.pod.status_page import Outcomes
 
@@ -80,11 +80,13 @@ def _is_worse(pod: Outcomes, siblings: Outcomes) -> bool:
 
 
 def _is_clearly_worse(pod: Outcomes, siblings: Outcomes) -> bool:
-    """Return whether a pod is worse, and equal pods would hardly split the failures so (hypergeometric law)."""
-    if not _is_worse(pod, siblings):
-        return False
-    log_chance = _log_ways(pod) + _log_ways(siblings) - _log_ways(_add_up((pod, siblings)))
-    return log_chance < math.log(CHANCE)
+    """Return whether a pod is worse, and chance can't explain that."""
+    return _is_worse(pod, siblings) and get_log_chance(pod, siblings) < math.log(CHANCE)
+
+
+def get_log_chance(pod: Outcomes, siblings: Outcomes) -> float:
+    """Return the logarithm of the probability that equal pods split the failures so (hypergeometric law)."""
+    return _log_ways(pod) + _log_ways(siblings) - _log_ways(_add_up((pod, siblings)))
 
 
 def _log_ways(outcomes: Outcomes) -> float:
@@ -214,7 +216,7 @@ class PodComparer:
     def __call__(self) -> None:
         """Read Envoy's counts once."""
         view = self._state.get().applied.view
-        pods = {each["key"]: view.find_endpoints(each) for each in view.exports if can_compare_pods(view, each)}
+        pods = {each["key"]: view.find_endpoints(each) for each in view.exports if can_avoid_pods(view, each)}
         try:
             stats = envoy_control.read_stats(PATTERN, "All") if pods else {}
         except RequestError:  # the status page reports an Envoy that doesn't respond

@@ -4,8 +4,8 @@ The page ``/status`` comes from one snapshot and from Envoy's admin interface. T
 report whether callers can use each imported port, and what threatens the proxy. Their label ``reason`` has the code of
 the cause that ``meshkit check`` derives from the same status.
 
-The page ``/failures`` lists the Services with failing requests or avoided pods, in any of the namespace's proxies.
-Other pods can read it, so it has no paths, callers or other text from requests.
+The page ``/failures`` lists the Services with failing requests, avoided pods or pods that differ from their siblings,
+in any of the namespace's proxies. Other pods can read it, so it has no paths, callers or other text from requests.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import filterfalse
-from typing import TypedDict, cast
+from typing import NotRequired, TypedDict, cast
 
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import ProgramError
@@ -38,7 +38,7 @@ from meshkit.services.expose.pod.proxy_names import (
     REFUSED,
     UNREACHABLE,
 )
-from meshkit.services.expose.pod.proxy_view import Import, View
+from meshkit.services.expose.pod.proxy_view import Export, Import, View
 from meshkit.services.expose.pod.recent_outcomes import Failures
 from meshkit.services.expose.pod.status_page import (
     REASONS,
@@ -83,6 +83,7 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
             key: [AvoidedPod(address=host, outcomes=each.outcomes) for (host, _), each in sorted(pods.items())]
             for key, pods in view.avoided_pods.items()
         },
+        "differing_pods": {key: list(pods) for key, pods in snapshot.differing_pods.items()},
         "withdrawn": snapshot.withdrawn,
         "failing_handshakes": sorted(
             {peer["datacenter"] for identity, peer in view.peers.items() if identity in view.unreliable_peers}
@@ -268,6 +269,8 @@ class Report(TypedDict):
 
     requests: list[Row]
     avoided_pods: list[Row]
+    differing_pods: NotRequired[list[Row]]
+    """The Services with a pod that rejects requests that its siblings accept. Older proxies lack this key."""
     is_complete: bool
 
 
@@ -278,6 +281,7 @@ def create_failures_page(state: SharedState, query: Mapping[str, str]) -> Page:
     report = Report(
         requests=_choose_worst(row for each in reports for row in each["requests"]),
         avoided_pods=_choose_worst(row for each in reports for row in each["avoided_pods"]),
+        differing_pods=_choose_worst(row for each in reports for row in each.get("differing_pods", ())),
         is_complete=all(each["is_complete"] for each in reports),
     )
     return create_json_page(report)
@@ -294,6 +298,7 @@ def describe_failures(snapshot: Snapshot) -> Report:
     return Report(
         requests=[row for row in rows if row["failed"]],
         avoided_pods=list(_list_avoided_rows(view)),
+        differing_pods=list(_list_differing_rows(snapshot)),
         is_complete=snapshot.has_started and not snapshot.envoy_fault,
     )
 
@@ -327,10 +332,9 @@ def _list_avoided_rows(view: View) -> Iterator[Row]:
     for port in view.exports:
         if pods := view.avoided_pods.get(port["key"]):
             names = sorted(_find_pod(view, host) for host, _ in pods)
-            is_shared = "/" in port["service"]
             failed = sum(each.outcomes["failed"] for each in pods.values())
             yield Row(
-                exposure=port["service"] if is_shared else f"{view.config['namespace']}/{port['name']}",
+                exposure=_get_exposure(view, port),
                 destination=view.config["datacenter"],
                 requests=max(failed, sum(each.outcomes["requests"] for each in pods.values())),
                 failed=failed,
@@ -339,6 +343,27 @@ def _list_avoided_rows(view: View) -> Iterator[Row]:
                 is_failing=False,
                 is_from_application=True,
             )
+
+
+def _list_differing_rows(snapshot: Snapshot) -> Iterator[Row]:
+    view = snapshot.applied.view
+    for port in view.exports:
+        if pods := [each for each in snapshot.differing_pods.get(port["key"], ()) if each["is_rejecting"]]:
+            yield Row(
+                exposure=_get_exposure(view, port),
+                destination=view.config["datacenter"],
+                requests=sum(each["requests"] for each in pods),
+                failed=sum(each["unusual"] for each in pods),
+                detail=status_page.describe_difference(max(pods, key=lambda each: each["unusual"])),
+                age_s=min(each["age_s"] for each in pods),
+                is_failing=True,
+                is_from_application=True,
+            )
+
+
+def _get_exposure(view: View, port: Export) -> str:
+    is_shared = "/" in port["service"]
+    return port["service"] if is_shared else f"{view.config['namespace']}/{port['name']}"
 
 
 def _find_pod(view: View, address: str) -> str:

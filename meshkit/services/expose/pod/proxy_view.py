@@ -380,6 +380,11 @@ class View:
         """Return the pods for new connections. Like kube-proxy, use terminating pods while no pod is ready."""
         return self.find_endpoints(export) or self.find_endpoints(export, "serving")
 
+    def find_pod_names(self, export: Export) -> dict[str, str]:
+        """Return the names of a Service's ready pods by address. An endpoint without a pod has an empty name."""
+        endpoints = self._list_ready(export["service"])
+        return {each["addresses"][0]: (each.get("targetRef") or {}).get("name", "") for each in endpoints}
+
     def can_skip_pods(self, export: Export) -> bool:
         """Return whether a proxy should leave out a pod that accepts no connections."""
         if export.get("keeps_failing_pods"):

@@ -52,6 +52,7 @@ class Entry(NamedTuple):
     method: str = ""
     path: str = ""
     status: int = 0
+    grpc_status: int = 0
     trace_id: str = ""
     request_bytes: int = 0
     response_bytes: int = 0

@@ -13,7 +13,6 @@ from __future__ import annotations
 import json
 import math
 import random
-import re
 import threading
 import time
 from array import array
@@ -28,15 +27,18 @@ from meshkit.base.model import thresholds
 from meshkit.base.model.thresholds import PROCESS_MARGIN_S, SLOW_STEP_S
 from meshkit.base.pod.log import QueryError
 from meshkit.base.pod.pod_server import Page
-from meshkit.services.expose.pod import envoy_lines
+from meshkit.services.expose.pod import differing_pods, envoy_lines
 from meshkit.services.expose.pod.agent_state import SharedState
+from meshkit.services.expose.pod.differing_pods import Answer, RecentAnswers, Status, get_kind
 from meshkit.services.expose.pod.envoy_lines import RequestLine
+from meshkit.services.expose.pod.envoy_serving import can_compare_pods
 from meshkit.services.expose.pod.failure_reasons import NEXT_HOP, NEXT_STAGE, OWN_STAGE, RELAY_FAILURES, find_verdict
 from meshkit.services.expose.pod.own_connections import OwnConnections
 from meshkit.services.expose.pod.proxy_names import RELAY_FAILURE
 from meshkit.services.expose.pod.recent_outcomes import Result, Results
 from meshkit.services.expose.pod.record_format import Entry, Levels, Sampler, Side, Stage, Verdict, get_weight
 from meshkit.services.expose.pod.relay.relay_contract import Ending
+from meshkit.services.expose.pod.status_page import DifferingPod
 from meshkit.services.expose.pod.usage_record import UsageRecord
 
 MIN_SAMPLES = 5
@@ -58,8 +60,6 @@ SERIES = 10
 """Rejections are failures from this many in a row, if the path has once accepted as many requests in a row."""
 
 MAX_BASELINES = 1000
-IDENTIFIER = re.compile(r"/(?!v\d+(?:/|$))[^/\d]*\d[^/]*")
-"""A segment of a path that has a digit, and is no version."""
 
 
 class Expectation(NamedTuple):
@@ -114,9 +114,8 @@ class Baselines:
     def find(self, entry: Entry, now: float) -> PathBaseline:
         """Return the baselines for a request."""
         port = hash((entry.key, entry.side, entry.datacenter))
-        # The names of gRPC's services have digits too, but no identifiers.
-        path = IDENTIFIER.sub(lambda found: found[0] if ".v" in found[0] else "/*", entry.path)
-        return PathBaseline(_find(self._ports, port, now), _find(self._paths, hash((port, entry.method, path)), now))
+        path = hash((port, get_kind(entry.method, entry.path)))
+        return PathBaseline(_find(self._ports, port, now), _find(self._paths, path, now))
 
 
 class PathBaseline(NamedTuple):
@@ -363,6 +362,7 @@ class Recorder:
         self._store = Store()
         self._sampler = Sampler()
         self._baselines = Baselines()
+        self._answers = RecentAnswers()
         self._answered = Counter[tuple[str, Side]]()
         self._results = defaultdict[str, Counter[Result]](Counter)
         self._taken_at = time.monotonic()
@@ -435,6 +435,16 @@ class Recorder:
         self._state.update_view(sampling=sampling)
         return results
 
+    def find_differing_pods(self) -> dict[str, list[DifferingPod]]:
+        """Return the pods that reject or redirect requests that their siblings accept, by served port."""
+        view = self._state.get().applied.view
+        ports = {each["key"]: each for each in view.exports if can_compare_pods(view, each)}
+        now = time.monotonic()
+        with self._lock:
+            recent = self._answers.select(ports, now)
+        found = {key: differing_pods.report(each, view.find_pod_names(ports[key]), now) for key, each in recent.items()}
+        return {key: pods for key, pods in found.items() if pods}
+
     def create_page(self, query: Mapping[str, str]) -> Page:
         """Return the entries for ``since_s``, ``side`` and ``keys``. None of the last ``complete_s`` was dropped."""
         view = self._state.get().view
@@ -461,8 +471,16 @@ class Recorder:
             return
         if entry.side == "calling":
             self._sampler.count_requests(entry.key, weight * overall, is_notable=line.is_notable)
-        entry = self._evaluate(line, is_usual_sample=rank * get_weight(levels.usual) < 1)
+        is_usual_sample = rank * get_weight(levels.usual) < 1
+        if entry.side == "serving" and is_usual_sample and line.times.answered_s is not None:
+            self._add_answer(entry, weight=get_weight(levels.usual) * overall)
+        entry = self._evaluate(line, is_usual_sample=is_usual_sample)
         self._keep(entry._replace(weight=weight * overall), rank / overall, is_notable=line.is_notable)
+
+    def _add_answer(self, entry: Entry, weight: float) -> None:
+        status = Status(entry.status, entry.grpc_status)
+        kind = get_kind(entry.method, entry.path)
+        self._answers.add(entry.key, Answer(time.monotonic(), kind, entry.upstream, status, weight))
 
     def _evaluate(self, line: RequestLine, *, is_usual_sample: bool) -> Entry:
         now = time.monotonic()

@@ -78,6 +78,21 @@ class AvoidedPod(TypedDict):
     outcomes: Outcomes
 
 
+class DifferingPod(TypedDict):
+    """A pod that rejects or redirects requests that its siblings accept. An endpoint without a pod has no name."""
+
+    address: str
+    name: str
+    status: str
+    """The usual answer to these requests, such as ``status 401``."""
+    is_rejecting: bool
+    requests: int
+    unusual: int
+    """The pod's requests since the first unusual answer, and those among them that got this answer."""
+    age_s: float
+    """The time since the latest unusual answer."""
+
+
 class Trust(TypedDict):
     """The IDs of the root CAs that a proxy trusts. Both fields are empty until Consul has responded."""
 
@@ -142,6 +157,8 @@ class ProxyStatus(TypedDict):
     """The sources of the applied intentions that deny."""
     exclusive: NotRequired[dict[str, str]]
     """The only datacenter that may serve, by service. Proxies that lack this key ignore that rule."""
+    differing_pods: NotRequired[dict[str, list[DifferingPod]]]
+    """The pods that differ from their siblings, by served port. Proxies that lack this key don't compare statuses."""
 
 
 REQUIRED_KEYS = ProxyStatus.__required_keys__
@@ -157,6 +174,13 @@ def get_shown_state(report: DestinationStatus) -> str:
     if is_blocked(report):
         return BLOCKED
     return RETIRED if report.get("is_retired") else report["state"]
+
+
+def describe_difference(pod: DifferingPod) -> str:
+    """Return a pod, and how it differs from its siblings."""
+    subject = f"pod {pod['name']}" if pod["name"] else f"endpoint {pod['address']}"
+    answers = f"{pod['unusual']} of its last {pod['requests']} requests with {pod['status']}"
+    return f"{subject} answered {answers}, although other pods accept such requests"
 
 
 def is_failing(outcomes: Outcomes) -> bool:

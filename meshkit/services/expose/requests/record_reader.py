@@ -8,7 +8,8 @@ Entries are joined by their ID. The TCP connections of a proxy of 0.4.0 have non
 times. Together, both entries show the stage at which a request failed or waited. A calling relay or pod that ends
 leaves no entries for the connections that it cuts, so these appear with only their serving entries.
 
-Finally, addresses become the names of pods and nodes, where the user may list the pods.
+Finally, addresses become the names of pods and nodes, where the user may list the pods. The answers
+by which a pod differs from its siblings get a mark.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from meshkit.services.expose.pod.envoy_lines import escape
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.record_format import PAGE, Entry, Side, Verdict
 from meshkit.services.expose.proxy_status import TIMEOUT_S
-from meshkit.services.expose.requests import recorded_requests
+from meshkit.services.expose.requests import recorded_requests, unusual_answers
 from meshkit.services.expose.requests.recorded_requests import (
     APPLICATION,
     BETWEEN,
@@ -81,7 +82,14 @@ def read(context: Context, exposures: Iterable[Exposure], *, since_s: float) -> 
         return tuple(_add_names(each, pods) for each in requests if each.age_s <= since_s)
 
     unavailable = calling.unavailable | serving.unavailable
-    return Record(add_names(joined.requests), unavailable, add_names(joined.unused_connections))
+    requests = unusual_answers.mark(add_names(joined.requests), list_compared_keys(selected))
+    return Record(requests, unavailable, add_names(joined.unused_connections))
+
+
+def list_compared_keys(exposures: Iterable[Exposure]) -> set[str]:
+    """Return the ports whose pods get requests at random. With affinity, each pod has other callers."""
+    compared = (each for each in exposures if not each.affinity and not any(source.host for source in each.sources))
+    return {each.get_key(port) for each in compared for port in each.ports}
 
 
 def _list_keys(exposures: Sequence[Exposure], side: Side) -> Mapping[Place, set[str]]:
@@ -345,6 +353,7 @@ def _describe(entry: Entry) -> RecordedRequest:
         method=entry.method,
         path=entry.path,
         status=entry.status,
+        grpc_status=entry.grpc_status,
         reason=entry.reason,
         duration_s=entry.duration_s,
         trace_id=entry.trace_id,

@@ -52,6 +52,7 @@ class RecordedRequest:
     path: str = ""
     status: int = 0
     """The HTTP status, or 0 without a response."""
+    grpc_status: int = 0
     reason: str = ""
     duration_s: float = 0.0
     application_s: float | None = None
@@ -59,6 +60,8 @@ class RecordedRequest:
     trace_id: str = ""
     stage: Stage = ""
     """Where the request failed or spent its time, as far as the proxies can tell."""
+    is_unusual: bool = False
+    """Whether the pod rejected or redirected the request, although its siblings accept such requests."""
 
 
 @dataclass(frozen=True)

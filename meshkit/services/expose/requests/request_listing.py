@@ -15,7 +15,7 @@ from meshkit.services.expose.requests.shared_traits import Trait, add_weights
 
 @dataclass(frozen=True)
 class ServiceRequests:
-    """The failed, abandoned and slow requests of the Service ``NAMESPACE/NAME``, oldest first."""
+    """The failed, abandoned, slow and unusually answered requests of the Service ``NAMESPACE/NAME``, oldest first."""
 
     service: str
     summary: str
@@ -59,7 +59,7 @@ def create_report(exposures: Sequence[Exposure], record: Record, since_s: float)
 
 
 def _summarize(service: str, requests: Sequence[RecordedRequest], *, is_complete: bool) -> ServiceRequests:
-    good = [each for each in requests if each.outcome == OK]
+    good = shared_traits.select_good(requests)
     groups = shared_traits.group_bad(requests)
     if is_complete:
         summary = shared_traits.describe(requests)
@@ -71,5 +71,5 @@ def _summarize(service: str, requests: Sequence[RecordedRequest], *, is_complete
         service=service,
         summary=summary,
         traits=tuple(shared_traits.find(groups[0], good)) if groups else (),
-        requests=tuple(each for each in requests if each.outcome != OK),
+        requests=tuple(each for each in requests if each.outcome != OK or each.is_unusual),
     )

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from meshkit.base.config.wording import format_names
 from meshkit.services.expose.requests.recorded_requests import (
     ABANDONED,
     APPLICATION,
@@ -23,6 +24,7 @@ from meshkit.services.expose.requests.recorded_requests import (
     SLOW,
     RecordedRequest,
 )
+from meshkit.services.expose.requests.unusual_answers import get_status
 
 CALLING_FIELDS = frozenset({"caller", "caller_node", "calling_proxy", "source_gateway"})
 SERVING_FIELDS = frozenset({"pod", "node", "serving_proxy", "destination_gateway"})
@@ -194,22 +196,31 @@ def describe(requests: Requests) -> str:
     """Return one line on the bad requests of a Service and what they share. ``requests`` includes the good ones."""
     if not requests:
         return "no request was recorded"
-    good = [each for each in requests if each.outcome == OK]
+    good = select_good(requests)
     sentences = [_describe_group(bad, good, requests) for bad in group_bad(requests)]
     return ". ".join(sentences) or f"no failed, abandoned or slow request among {_format_number(requests)}"
 
 
+def select_good(requests: Requests) -> Requests:
+    """Return the requests with which bad ones are compared."""
+    return [each for each in requests if each.outcome == OK and not each.is_unusual]
+
+
 def group_bad(requests: Requests) -> list[Requests]:
-    """Return the failed and abandoned requests, and then the slow ones, which can have another cause."""
-    lost = [each for each in requests if each.outcome in (FAILED, ABANDONED)]
-    slow = [each for each in requests if each.outcome == SLOW]
-    return [group for group in (lost, slow) if group]
+    """Return the failed and abandoned requests, the unusual answers and the slow requests, whose causes can differ."""
+    usual = [each for each in requests if not each.is_unusual]
+    lost = [each for each in usual if each.outcome in (FAILED, ABANDONED)]
+    rejected = [each for each in requests if each.is_unusual and each.outcome == FAILED]
+    redirected = [each for each in requests if each.is_unusual and each.outcome != FAILED]
+    slow = [each for each in usual if each.outcome == SLOW]
+    return [group for group in (lost, rejected, redirected, slow) if group]
 
 
 def describe_common(bad: Requests) -> str:
     """Return the usual method, path and status, such as ``GET /orders, status 500``, even if good requests match."""
     method, path, status = (_find_common(bad, field) for field in ("method", "path", "status"))
-    parts = [f"{method} {path}".strip() if path else "", f"status {status}" if status else ""]
+    is_shown = status and not any(each.is_unusual for each in bad)  # their own text has the status
+    parts = [f"{method} {path}".strip() if path else "", f"status {status}" if is_shown else ""]
     return ", ".join(filter(None, parts))
 
 
@@ -276,13 +287,26 @@ def _describe_group(bad: Requests, good: Requests, requests: Requests) -> str:
     verbs = {FAILED: "failed", ABANDONED: f"{be} abandoned", SLOW: f"{be} slow"}
     outcomes = {each.outcome for each in bad}
     verb = " or ".join(text for outcome, text in verbs.items() if outcome in outcomes)
+    if bad[0].is_unusual and FAILED not in outcomes:
+        verb = f"{be} redirected"
     noun = "request" if any(each.method or each.status for each in requests) else "connection"
     plural = "" if add_weights(requests) == 1 else "s"
     text = f"{_format_number(bad)} of {_format_number(requests)} {noun}{plural} {verb}"
     if common := describe_common(bad):
         is_uniform = all(describe_common([each]) == common for each in bad)
         text += f" ({common})" if is_uniform else f" (typically {common})"
+    if bad[0].is_unusual:
+        return f"{text}: {_describe_differing(bad)}"
     return text if len(bad) == 1 else f"{text}: {_describe_traits(bad, good)}"
+
+
+def _describe_differing(unusual: Requests) -> str:
+    pods = sorted({each.pod for each in unusual})
+    subject = f"{'pods' if pods[1:] else 'pod'} {format_names(pods, MAX_DESCRIBED)}"
+    if datacenter := _find_common(unusual, "destination"):
+        subject += f" in {datacenter}"
+    statuses = " or ".join(sorted({str(get_status(each)) for each in unusual}))
+    return f"{subject} returned {statuses}, although other pods accept such requests"
 
 
 def _describe_traits(bad: Requests, good: Requests) -> str:

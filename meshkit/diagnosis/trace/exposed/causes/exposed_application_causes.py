@@ -9,26 +9,33 @@ Only traces collect the evidence for ``DEGRADATION``: slow phases, recent restar
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
 
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.exposure import is_controller
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.diagnosis.trace.common.application_hop import describe_shared
 from meshkit.diagnosis.trace.common.pod_history import MEMORY_KILL, PathRestart, list_restarts
 from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, list_manifests
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.exposed.causes.import_causes import HEAL
 from meshkit.diagnosis.trace.exposed.causes.proxy_causes import APPLICATION_LOGS, LOGS
+from meshkit.diagnosis.trace.exposed.causes.symptom_causes import POD_DIFFERS
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod.differing_pods import summarize
 from meshkit.services.expose.pod.proxy_names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
 from meshkit.services.expose.pod.proxy_view import Json
+from meshkit.services.expose.pod.status_page import DifferingPod, describe_difference
+from meshkit.services.expose.requests import unusual_answers
 
 RESET = "destination upstream_reset_before_response_started"
 READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"
 READ_HOST_LOG = "read the application's log on its host"
+REPAIR_ENDPOINT = "repair the server at this address. List the endpoints: {kubectl} describe service {service}"
 
 FAILURES = Causes[ExposedEvidence]("service")
 
@@ -317,11 +324,68 @@ def _detect_errors(evidence: ExposedEvidence) -> Problems:
 def _detect_avoided_pods(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     port = f"port {path.port.port} of Service {path.exposure.service} in {path.home}"
-    unnamed = "repair the server at this address. List the endpoints: {kubectl} describe service {service}"
     for each in evidence.avoided:
         name = proxy_status.find_avoided_name(each, evidence.application.pods)
         text = f"on {port}, the proxies avoid {proxy_status.describe_avoided_pod(each, name)}"
-        yield Problem(text, names={"application": name}, fix="" if name else unnamed)
+        yield Problem(text, names={"application": name}, fix="" if name else REPAIR_ENDPOINT)
+
+
+@FAILURES.add(
+    POD_DIFFERS,
+    "a pod of the exposed application rejects or redirects requests that other pods accept",
+    symptom="a share of the requests gets a status such as 401 or 404, and the same request works at another attempt",
+    evidence="the pod has far more of these answers than its siblings for the same kind of requests, "
+    "or only that pod rejects the trace's request twice",
+    fix="compare the pod's version, settings and Secrets with those of the other pods, and replace the outdated pod. "
+    f"First read its log: {APPLICATION_LOGS}",
+    severity="suspected",
+    is_about_callers=True,
+    examines="application",
+)
+def _detect_differing_pods(evidence: ExposedEvidence) -> Problems:
+    reported = {each["address"]: each for each in evidence.differing}
+    recorded = _summarize_unusual(evidence)
+    tested = {at.rpartition(":")[0]: status for at, status in evidence.rejected_directly.items()}
+    addresses = {*reported, *recorded, *tested}
+    for address in sorted(addresses):
+        if pod := reported.get(address) or recorded.get(address):
+            is_breaking = pod["is_rejecting"] and not evidence.is_elsewhere
+            problem = Problem(describe_difference(pod), severity=None if is_breaking else "warning")
+        else:
+            name = _find_pod_name(evidence, address)
+            subject = f"pod {name}" if name else f"endpoint {address}"
+            text = f"{subject} answered the trace's request twice with status {tested[address]}, unlike other pods"
+            problem = Problem(text, severity="warning")  # callers may never send this request
+        yield _add_pod(evidence, problem, address, addresses)
+
+
+def _summarize_unusual(evidence: ExposedEvidence) -> dict[str, DifferingPod]:
+    """Return the differing pods in the record by address. It has more requests than each single proxy."""
+    found = {}
+    for pod in evidence.application.pods:
+        own = [each for each in evidence.recorded or () if each.pod == get_name(pod)]
+        if unusual := [each for each in own if each.is_unusual]:
+            address = get_value(pod, "status.podIP")
+            answers = [unusual_answers.get_answer(each) for each in own]
+            marked = [unusual_answers.get_answer(each) for each in unusual]
+            found[address] = summarize(marked, answers, address=address, name=get_name(pod), now=answers[-1].at)
+    return found
+
+
+def _find_pod_name(evidence: ExposedEvidence, address: str) -> str:
+    named = (each["name"] for each in evidence.differing if each["address"] == address)
+    return next(named, "") or next(map(get_name, evidence.application.find_pods([f"{address}:"])), "")
+
+
+def _add_pod(evidence: ExposedEvidence, problem: Problem, address: str, differing: Collection[str]) -> Problem:
+    """Return a problem with its port, its pod, and what only the differing pods have."""
+    path = evidence.path
+    text = f"on port {path.port.port} of Service {path.exposure.service} in {path.home}, {problem.text}"
+    pods = evidence.application.find_pods([f"{each}:" for each in differing])
+    if shared := describe_shared(pods, [each for each in evidence.application.pods if each not in pods]):
+        text += f"; {shared}"
+    name = _find_pod_name(evidence, address)
+    return replace(problem, text=text, names={"application": name}, fix="" if name else REPAIR_ENDPOINT)
 
 
 SLOW = "exposure_slow"

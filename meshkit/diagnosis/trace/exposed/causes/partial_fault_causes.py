@@ -298,10 +298,11 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
         bad = [
             each
             for each in evidence.recent_requests
-            if each.outcome in (recorded_requests.FAILED, recorded_requests.ABANDONED)
+            if each.outcome in (recorded_requests.FAILED, recorded_requests.ABANDONED) and not each.is_unusual
         ]
         severity: Severity = "suspected" if evidence.are_callers_failing else "warning"
-        yield replace(_explain(evidence, f"{_count(evidence, bad)} {result}", bad), severity=severity)
+        if bad or not any(each.is_unusual for each in evidence.recent_requests):  # else a differing pod has caused all
+            yield replace(_explain(evidence, f"{_count(evidence, bad)} {result}", bad), severity=severity)
 
 
 def _find_delays(evidence: ExposedEvidence) -> Problems:
@@ -327,9 +328,7 @@ def _count(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> str:
 
 def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest]) -> Problem:
     """Return a problem with the place of the bad requests, and with what they share."""
-    traits = shared_traits.find(
-        bad, [each for each in evidence.recent_requests if each.outcome == recorded_requests.OK]
-    )
+    traits = shared_traits.find(bad, shared_traits.select_good(evidence.recent_requests))
     stage = _find_stage(bad)
     is_undelivered = stage == recorded_requests.APPLICATION and _are_undelivered(evidence, bad)
     if is_undelivered:

@@ -77,6 +77,7 @@ REQUESTS_FAILING = "requests_failing"
 CALLER_FAILING = "caller_requests_failing"
 CALLER_STALLED = "caller_connections_stalled"
 IMPORT_UNREACHABLE = "import_unreachable"
+POD_DIFFERS = "application_pod_differs"
 EXPLAIN_SILENCE = frozenset(
     {
         CLUSTER_UNREACHABLE.code,
@@ -94,6 +95,8 @@ SILENCE = Causes[ExposedEvidence]("source sidecar")
 
 def is_fault(_: ExposedEvidence, _symptom: Finding, other: Finding) -> bool:
     """Return whether another finding explains why calls fail."""
+    if other.code == POD_DIFFERS:  # the proxies don't count that pod's answers as failures
+        return False
     is_symptom = other.code in (REQUESTS_FAILING, CALLER_FAILING, CALLER_STALLED, IMPORT_UNREACHABLE)
     return other.code == NODE_LOST.code or (other.severity in BREAKING and not is_symptom)
 

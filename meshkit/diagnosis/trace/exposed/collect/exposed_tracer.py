@@ -48,6 +48,7 @@ from meshkit.diagnosis.trace.exposed.exposed_evidence import (
     ROUND_TRIPS,
     ExposedEvidence,
     Proxies,
+    find_rejecting,
     has_failed,
 )
 from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes
@@ -350,11 +351,17 @@ def _measure_import(context: Context, evidence: ExposedEvidence, request: Reques
 
 
 def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> dict[str, Json]:
-    """Call each address of the application from the destination's proxy. A delay counts only if it occurs twice."""
+    """Call each address of the application from the destination's proxy. Delays and rejections must occur twice."""
     call = partial(send_request, context, evidence.destination, evidence.path, request)
     answers = call(evidence.application.addresses)
     slow = [at for at, each in answers.items() if each["seconds"] > SLOW_RESPONSE_S and not has_failed(each)]
-    return answers | call(slow) if slow and not evidence.is_slow else answers
+    if slow and not evidence.is_slow:
+        answers |= call(slow)
+    if rejecting := find_rejecting(answers):
+        # A rate limit that all pods share also rejects some requests, but not the same ones each time.
+        again = find_rejecting(call([at for at, each in answers.items() if not has_failed(each)]))
+        return {at: each for at, each in answers.items() if rejecting.get(at) == again.get(at) or at not in rejecting}
+    return answers
 
 
 @repeated

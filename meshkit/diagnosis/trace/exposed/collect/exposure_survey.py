@@ -82,7 +82,7 @@ def _add_entrance_tests(evidence: ExposedEvidence) -> ExposedEvidence:
 
 
 def _has_bad_requests(evidence: ExposedEvidence) -> bool:
-    return bool(evidence.outcomes["requests"] or evidence.stalls)
+    return bool(evidence.outcomes["requests"] or evidence.stalls or evidence.differing)
 
 
 def _read_applications(context: Context, found: Paths) -> Paths:
@@ -90,7 +90,7 @@ def _read_applications(context: Context, found: Paths) -> Paths:
     calls = {
         (each.path.server, each.path.key): partial(read_application, context, each)
         for each in found
-        if each.avoided or each.recorded
+        if each.avoided or each.differing or each.recorded
     }
     read, _ = call_all(calls, STEP_S, limit=CONCURRENT_CALLS)
     return [replace(each, application=read.get((each.path.server, each.path.key), each.application)) for each in found]
