@@ -44,6 +44,14 @@ def read_metrics(team, cluster):
     )
 
 
+def test_fix_creates_the_missing_export(team, exporting):
+    team.apply(team.far, create_service("backend"))
+    cause = trace(exporting, f"{team.near}/shop/servers", f"http://{BACKEND}")["cause"]
+    assert cause["evidence"].endswith(f"{team.far} has no ServiceExport"), cause
+    assert paste(team.lab, cause["fix"].partition(": ")[2]).returncode == 0
+    team.wait_for_answer(BACKEND, f"{team.far}/shop")
+
+
 def test_commands_of_guide_work(team, exporting):
     team.apply(team.far, create_service("backend"))
     databases.run_block(team.lab, teams.EXPORT, team.near, team.far)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from cli import test_trace_exposures
-from cli.test_verdict import KEY
+from cli.test_verdict import KEY, SERVICE
 from fakes import evidence
 from meshkit.api.traces import federated_traces
 from meshkit.base.errors import ForbiddenError
@@ -68,6 +68,27 @@ def test_application_passes_only_after_enough_real_requests(shop, diagnose):
 
     assert [each["verdict"] for each in (idle, busy)] == ["healthy", "healthy"]
     assert [each["hops"][-1]["verdict"] for each in (idle, busy)] == ["unknown", "passes"]
+
+
+@pytest.mark.parametrize(
+    ("avoided", "verdict", "ending"),
+    [
+        ([], "unknown", "300 real calls in the last minute, but too few at pod web-2 to show a partial fault"),
+        (["10.0.0.9"], "degraded", "minute; the proxies avoid pod web-2, because 10 of its 10 requests failed"),
+    ],
+)
+def test_many_requests_are_never_called_too_few(shop, diagnose, avoided, verdict, ending):
+    shop.eks.patch(SERVICE, {"spec": {"selector": {"app": "backend"}}})
+    shop.put_pod("eks", "web-1", "10.0.0.8", is_ready=True)
+    shop.put_pod("eks", "web-2", "10.0.0.9", is_ready=True)
+    outcomes = {"requests": 10, "failed": 10, "unanswered": 0}
+    shop.status["avoided_pods"] = {KEY: [{"address": each, "outcomes": outcomes} for each in avoided]}
+    shop.status["failing_handshakes"] = ["eks"]  # an earlier hop has the trace's cause
+
+    application = diagnose(0, exit_code=0)["hops"][-1]
+
+    assert application["verdict"] == verdict
+    assert application["detail"].endswith(ending)
 
 
 def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypatch):

@@ -29,7 +29,8 @@ from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed import joined_traces
 from meshkit.diagnosis.trace.exposed.causes.exposed_application_causes import READ_LOGS
-from meshkit.diagnosis.trace.exposed.collect import export_paths, exposed_ports, imported_services
+from meshkit.diagnosis.trace.exposed.causes.import_causes import create_range_fix
+from meshkit.diagnosis.trace.exposed.collect import export_paths, exposed_ports, host_callers, imported_services
 from meshkit.diagnosis.trace.exposed.collect.exposed_ports import MAX_MEMBERS, find_imported
 from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import Request, trace_ports
 from meshkit.diagnosis.trace.exposed.collect.imported_services import UNKNOWN_NAME
@@ -168,6 +169,15 @@ class Continuation:
                             return self._trace_exposure(context, near, service)
         return near
 
+    def follow_unexported(self, near: Diagnosis, service: PathService) -> Diagnosis:
+        """Explain the failed lookup of an export's name in a cluster without meshkit's controller."""
+        with suppress(MeshkitError):  # other products use this zone too
+            if name := federation_lookup.find_common([self.source.cluster], ""):
+                with self._connect(name) as context:
+                    if error := export_paths.find_unexported(context, service.namespace, service.name):
+                        return _blame_export(near, error)
+        return near
+
     def _connect(self, name: str) -> AbstractContextManager[Context]:
         return self.caller.connect(
             *federation_lookup.FederationChoice(name).find_for_reading(self.caller, partial=True)
@@ -203,8 +213,18 @@ class Continuation:
             far = replace(far, unavailable=(*far.unavailable, (f"{len(paths) - len(traced)} more paths", why)))
         handover = _create_handover(context, service, traced)
         if near.services == (service,) and service.context == self.source.cluster:
-            handover = replace(handover, admission=_create_admission(traced[0], self.source.namespace))
+            handover = replace(handover, admission=self._find_admission(context, near, traced[0]))
         return joined_traces.join(near, far, handover)
+
+    def _find_admission(self, context: Context, near: Diagnosis, path: ExposedPath) -> str:
+        """Return the fix that admits the source. A pod with hostNetwork doesn't count as part of its namespace."""
+        if any(each and each.hop == "ingress policy" for each in (near.cause, *near.other_findings)):
+            with suppress(MeshkitError):
+                place = Place(path.caller.datacenter, self.source.namespace)
+                if nodes := host_callers.read_nodes(context, place, self.source.name):
+                    fix = create_range_fix(path, context.get_cluster(path.server.datacenter).context, nodes)
+                    return invocation.complete_hint(fix)
+        return _create_admission(path, self.source.namespace)
 
     def _stop(self, near: Diagnosis, service: PathService, reason: str) -> Diagnosis:
         ports = imported_services.read_imports(self.clusters[service.context], service)
@@ -234,11 +254,17 @@ def _explain_missing(
         text = f"port {service.port} of {ports[0].exposure.full_name} is not exposed"
         error = MeshkitError(text, f"use one of these ports: {numbers}", scope=service.context)
         return _blame(near, "service_port_unknown", "the imported Service lacks the port", error)
+    if unexported := export_paths.find_unexported(context, service.namespace, service.name):
+        return _blame_export(near, unexported)
     hint = "correct the name, or export the Service. List all shared Services: meshkit expose list"
     if similar := export_paths.find_similar(context, service.namespace, service.name):
         hint = f"use the name {similar.dns_name}"
     error = MeshkitError(f"{service.context} imports no Service {name}", hint, scope=service.context)
     return _blame(near, UNKNOWN_NAME, "the name doesn't exist", error)
+
+
+def _blame_export(near: Diagnosis, error: MeshkitError) -> Diagnosis:
+    return _blame(near, export_paths.EXPORT_PROBLEM, "the Service is not exported", error)
 
 
 def _blame(near: Diagnosis, code: str, fact: str, error: MeshkitError) -> Diagnosis:
@@ -247,7 +273,7 @@ def _blame(near: Diagnosis, code: str, fact: str, error: MeshkitError) -> Diagno
         hop="dns" if near.first_broken == "dns" else "service",
         datacenter=error.scope,
         fact=fact,
-        text=error.message,
+        text=error.text if error.scope in error.text.split() else error.message,
         fix=invocation.complete_hint(error.hint),
         severity="error",
     )

@@ -63,10 +63,13 @@ def _trace_plain(caller: Caller, path: PlainPath, options: TraceOptions) -> Diag
     exported = imported_services.find_by_name(session.kube, start, end)
     service = exported or imported_services.find_on_path(session.kube, start, end, near)
     unknown = imported_services.list_unknown(start, end, near) if options.via != "objects" else []
-    if not service and not unknown:
+    unexported = imported_services.find_unresolved_export(start, end, near)
+    if not service and not unknown and not unexported:
         return near
 
     from meshkit.api.traces.federated_traces import Continuation
 
     rest = Continuation(caller, session.kube, source=start, destination=end, options=options, is_export=bool(exported))
-    return rest.follow(near, service) if service else rest.follow_lost(near, unknown)
+    if service:
+        return rest.follow(near, service)
+    return rest.follow_unexported(near, unexported) if unexported else rest.follow_lost(near, unknown)

@@ -175,6 +175,16 @@ class GatewayState:
 
 
 @dataclass(frozen=True)
+class DnsState:
+    """The pods of a cluster's DNS. ``reason`` is why one has just exited or none is ready, and ``fix`` what to do."""
+
+    pods: int
+    ready: int
+    reason: str = ""
+    fix: str = ""
+
+
+@dataclass(frozen=True)
 class CertificateState:
     """A certificate in a cluster. ``faults`` are reasons to replace it."""
 
@@ -298,6 +308,8 @@ class DatacenterState:
     """The desired version of the official chart, or empty with the light chart."""
     upgrade_hint: str = ""
     """How to get the newest Consul and chart, or empty if the datacenter has them."""
+    dns: DnsState | None = None
+    """None if the pods of the cluster's DNS were not read."""
 
 
 @dataclass(frozen=True)

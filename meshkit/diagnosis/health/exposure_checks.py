@@ -39,6 +39,9 @@ CAUSED_BY: dict[str, tuple[str, ...]] = {
 }
 """The checks whose failure explains a cause of an exposure."""
 
+NEED_DNS = frozenset({*CAUSED_BY, "import_unreachable", "proxies_task_failed", "jwt_keys_missing"})
+"""The causes that a cluster without DNS has too, because the proxies find all other parts by their names."""
+
 
 def _find_problems(codes: Collection[str], observation: Observation) -> Problems:
     summary = observation.exposed
@@ -46,6 +49,7 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
         if issue.code in codes:
             peer = _find_peer(observation, issue)
             is_local = issue.code in ON_LINKS and not peer
+            causes = () if is_local else CAUSED_BY.get(issue.code, ())
             yield Problem(
                 issue.text,
                 issue.datacenter,
@@ -54,7 +58,7 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
                 code=issue.code,
                 subject=_name_services({summary.exposures[path] for path in issue.paths}),
                 destination=peer,
-                caused_by=() if is_local else CAUSED_BY.get(issue.code, ()),
+                caused_by=(*causes, health_check.DNS_FAULT) if issue.code in NEED_DNS else causes,
             )
     for name, why in summary.unavailable.items():
         hint = (

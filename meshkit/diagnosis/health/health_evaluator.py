@@ -24,7 +24,7 @@ from meshkit.base.model.federation_state import (
     Verdict,
 )
 from meshkit.base.model.problems import Problem
-from meshkit.diagnosis.health import exposure_checks, rollout_checks, schedule_checks, version_checks
+from meshkit.diagnosis.health import dns_checks, exposure_checks, rollout_checks, schedule_checks, version_checks
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
@@ -33,7 +33,9 @@ from meshkit.mesh.checks.federation_checks import FEDERATION_CHECKS
 from meshkit.mesh.checks.health_check import Check, create_result, fill_fix, get_verdict, join_texts
 
 CHECKS: tuple[Check[Observation], ...] = (
-    *FEDERATION_CHECKS,
+    *cluster_checks.CLUSTER_CHECKS,
+    dns_checks.CHECK,
+    *(each for each in FEDERATION_CHECKS if each not in cluster_checks.CLUSTER_CHECKS),
     *access_checks.CHECKS,
     *version_checks.CHECKS,
     *exposure_checks.CHECKS,

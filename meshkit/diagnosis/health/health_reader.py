@@ -23,7 +23,7 @@ from meshkit.clusters.session import AnySession
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.deploy import release_records
 from meshkit.deploy.release_records import Sighting
-from meshkit.diagnosis.health import path_results, version_checks
+from meshkit.diagnosis.health import dns_checks, path_results, version_checks
 from meshkit.diagnosis.health.health_observation import Observation, Unreadable
 from meshkit.diagnosis.health.path_results import AgentResults
 from meshkit.diagnosis.trace.exposed.collect import exposure_survey
@@ -95,15 +95,17 @@ class Workloads:
 def read_federation(context: Context, *, deep: bool = False) -> Observation:
     """Return the observation of a federation. ``deep`` also opens connections to the exposed applications."""
     with shared_reads.shared(context.clock):
-        state, refusals, exposed, workloads, programs = call_together(
+        state, refusals, exposed, workloads, programs, dns = call_together(
             partial(_read_state, context),
             partial(read_all_refusals, context),
             partial(exposure_survey.examine_exposures, context, deep=deep),
             partial(_read_all_workloads, context),
             partial(version_checks.read_programs, context),
+            partial(context.each, lambda dc: dns_checks.read_dns(context.kube[dc.name])),
         )
     datacenters = tuple(
-        replace(add_refusals(dc, refusals[dc.name]), programs=programs.get(dc.name, ())) for dc in state.datacenters
+        replace(add_refusals(dc, refusals[dc.name]), programs=programs.get(dc.name, ()), dns=dns[dc.name])
+        for dc in state.datacenters
     )
     state = replace(state, datacenters=datacenters, is_gitops=context.federation.gitops)
     return replace(combine(state, workloads), exposed=exposed)
@@ -147,6 +149,7 @@ def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Obser
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
     """Return the state of one datacenter without its drift. Raise MeshkitError if its cluster can't be read."""
     state = add_refusals(mesh_observation.read_datacenter(context, dc, neighbor), read_refusals(context, dc))
+    state = replace(state, dns=dns_checks.read_dns(context.kube[dc.name]))
     (placed,) = slow_observations.add_placement(context, [state], slow_observations.read_nodes(context, [dc]))
     return slow_observations.add_volumes(
         upgrade_route.add_hint(context.federation, placed), slow_observations.read_volumes(context, dc)

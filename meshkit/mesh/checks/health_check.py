@@ -136,9 +136,10 @@ def _is_readable(dc: DatacenterState, needs: Needs) -> bool:
 
 
 NODE_FAULTS = ("node_not_responding",)
+DNS_FAULT = "cluster_dns_not_ready"
 HOST_FAULTS = ("server_volume_full", *NODE_FAULTS)
 SERVER_FAULTS = (*HOST_FAULTS, "certificate_invalid", "server_not_ready", "server_not_responding", "leader_missing")
-GATEWAY_FAULTS = (*NODE_FAULTS, "gateway_address_missing", "gateway_not_ready", "gateway_address_outdated")
+GATEWAY_FAULTS = (*NODE_FAULTS, "gateway_address_missing", "gateway_not_ready", "gateway_address_outdated", DNS_FAULT)
 NETWORK_FAULTS = (*GATEWAY_FAULTS, "scheduled_probes_failing", "api_server_unreachable")
 
 LINK_FAULTS = (*NETWORK_FAULTS, "remote_server_unhealthy")

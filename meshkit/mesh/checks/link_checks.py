@@ -7,6 +7,8 @@ and a failed check of a gateway or a server usually explains them.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from meshkit.base.model.federation import host_port
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem, Problems
@@ -34,7 +36,7 @@ def _find_unknown(state: FederationState) -> Problems:
         unknown = names - dc.consul.gateways if dc.consul else set()
         if unknown:
             text = f"{dc.name} has no addresses for the mesh gateways of {', '.join(sorted(unknown))}"
-            yield Problem(text, dc.name, destination=min(unknown))
+            yield add_restart(state, Problem(text, dc.name, destination=min(unknown)))
 
 
 def _find_unresolved(state: FederationState) -> Problems:
@@ -151,6 +153,9 @@ ALLOW_GATEWAYS = f"{ALLOW}. Show the gateways' addresses with: meshkit status"
 AFTER_NODE_LOSS = (
     "wait 2 minutes until Consul has replaced its connections through the lost node, then run: meshkit check"
 )
+AFTER_RESTART = "wait 2 minutes, because links usually heal by themselves after a restart. Then run: meshkit check"
+RESTART_S = 120
+"""The time in which links heal after a server's restart. In the lab, that takes about 30 s."""
 
 
 def _list_members(state: FederationState) -> set[str]:
@@ -172,12 +177,13 @@ def _find_failed_members(state: FederationState) -> Problems:
         if dc.consul:
             if dc.name in missing:
                 text = f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}"
-                yield Problem(text, dc.name, destination=missing[dc.name][0].rpartition(".")[2])
+                yield add_restart(state, Problem(text, dc.name, destination=missing[dc.name][0].rpartition(".")[2]))
             for name, status in dc.consul.wan.items():
                 if name in expected and status != "alive":
                     other = name.rpartition(".")[2]
                     hint = _create_hint(state, dc.name, other)
-                    yield Problem(f"{dc.name} marks {name} as {status}", dc.name, fix=hint, destination=other)
+                    text = f"{dc.name} marks {name} as {status}"
+                    yield add_restart(state, Problem(text, dc.name, fix=hint, destination=other))
 
 
 def _find_old_addresses(state: FederationState) -> Problems:
@@ -204,7 +210,7 @@ def _find_broken_links(state: FederationState) -> Problems:
     for link in (each for each in state.links if each.is_known and not each.healthy):
         text = f"broken link from {link.source} to {link.target}: {link.reason}"
         hint = _create_hint(state, link.source, link.target) or f"{ALLOW}. {format_trace(link.source, link.target)}"
-        yield Problem(text, link.source, fix=hint, destination=link.target)
+        yield add_restart(state, Problem(text, link.source, fix=hint, destination=link.target))
 
 
 def format_trace(here: str, there: str) -> str:
@@ -212,6 +218,21 @@ def format_trace(here: str, there: str) -> str:
     source = f"{here}/{probe_service(here)}"
     destination = f"{there}/{probe_service(there)}"
     return f"Find the broken hop: meshkit trace {source} {destination}"
+
+
+def add_restart(state: FederationState, problem: Problem) -> Problem:
+    """Return a link's problem with the recent start of a server at one of its ends, which usually explains it."""
+    ends = [dc for dc in state.datacenters if dc.name in (problem.datacenter, problem.destination)]
+    starts = [
+        ((state.seen_at - server.started_at).total_seconds() + dc.skew_s, server.name, dc.name)
+        for dc in ends
+        for server in dc.servers
+        if server.started_at
+    ]
+    if not starts or min(starts)[0] > RESTART_S or any(dc.lost_nodes for dc in ends):
+        return problem
+    _, server, datacenter = min(starts)
+    return replace(problem, text=f"{problem.text} ({server} in {datacenter} has just started)", fix=AFTER_RESTART)
 
 
 def _create_hint(state: FederationState, *datacenters: str) -> str:
@@ -226,7 +247,8 @@ def _find_missing_services(state: FederationState) -> Problems:
         for other, services in dc.consul.catalogs.items():
             if probe_service(other) not in services:
                 text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
-                yield Problem(text, other, fix=_create_hint(state, dc.name, other), destination=dc.name)
+                hint = _create_hint(state, dc.name, other)
+                yield add_restart(state, Problem(text, other, fix=hint, destination=dc.name))
 
 
 SERVER_ADDRESSES = Check(

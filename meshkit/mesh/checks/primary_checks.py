@@ -97,7 +97,8 @@ def _find_replication_problem(state: FederationState) -> Problems:
             )
         is_misconfigured = reason == acl.REPLICATION_DISABLED or REFUSED_TOKEN.search(reason)
         causes = () if is_misconfigured else health_check.QUERY_FAULTS
-        yield Problem(f"{dc.name}: {reason}", dc.name, fix=fix, destination=primary, caused_by=causes)
+        problem = Problem(f"{dc.name}: {reason}", dc.name, fix=fix, destination=primary, caused_by=causes)
+        yield problem if is_misconfigured else link_checks.add_restart(state, problem)
 
 
 def _find_wrong_gateway_mode(state: FederationState) -> Problems:

@@ -425,3 +425,17 @@ def test_convergence_is_part_of_all_checks() -> None:
     assert [c for c in FEDERATION_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
     others = {c.category for c in FEDERATION_CHECKS} - {c.category for c in CONVERGENCE}
     assert others == {"clusters", "primary", "nodes", "trust", "failover", "envoy"}
+
+
+@pytest.mark.parametrize(("age_s", "skew_s", "is_restart"), [(10, 0, True), (600, 0, False), (130, -20, True)])
+@pytest.mark.parametrize("code", ["remote_server_unhealthy", "wan_member_not_alive", "acl_replication_failed"])
+def test_link_after_restart_of_server_needs_no_repair(healthy, code, age_s, skew_s, is_restart):
+    server = replace(healthy.datacenters[1].servers[0], started_at=START - timedelta(seconds=age_s))
+    state = with_consul(with_eks(healthy, servers=(server,), skew_s=skew_s), wan={}, replication="failed to get conn")
+    state = replace(state, links=(LinkState("aks", "eks", healthy=False, reason="EOF"),))
+
+    (result,) = health_check.run(state, [CHECKS[code]])
+
+    assert result.verdict == "fail"
+    assert (f"{server.name} in eks has just started" in result.detail) == is_restart
+    assert result.hint.startswith("wait") == is_restart

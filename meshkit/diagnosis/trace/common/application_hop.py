@@ -12,11 +12,12 @@ because each tracer has other evidence for that: Envoy's counters, the proxies' 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from meshkit.base.kubernetes import Manifest, get_containers, get_labels, get_value, is_ready
+from meshkit.base.kubernetes import Manifest, get_containers, get_labels, get_name, get_value, is_ready
 
 ANY_IPV4 = "0.0.0.0"  # noqa: S104 - an address that other programs listen on
 ANY_IPV6 = frozenset({"::", "0:0:0:0:0:0:0:0"})
@@ -127,10 +128,48 @@ def find_distinguishing(affected: Sequence[Collection[T]], others: Sequence[Coll
 
 
 def describe_shared(failing: Sequence[Manifest], working: Sequence[Manifest]) -> str:
-    """Return the node, zone, image or revision of all failing pods that no working pod has, or an empty string."""
+    """Return the node, zone, image, workload or revision that only all failing pods have, or an empty string."""
     shared = find_distinguishing([*map(_list_traits, failing)], [*map(_list_traits, working)])
+    if owners := find_distinguishing(
+        [[get_workload(pod)] for pod in failing], [[get_workload(pod)] for pod in working]
+    ):
+        shared = [each for each in shared if not each.startswith("revision ")]  # each workload has its own
+        shared += [f"the owner {each}" for each in owners if each]
     subject = "pods have" if len(failing) > 1 else "pod has"
     return f"only the affected {subject} {' and '.join(sorted(shared))}" if shared else ""
+
+
+def get_workload(pod: Manifest) -> str:
+    """Return the kind and the name of a pod's workload, such as ``Deployment web``, or an empty string."""
+    for owner in pod["metadata"].get("ownerReferences") or ():
+        revision = get_labels(pod).get("pod-template-hash")
+        if owner.get("kind") == "ReplicaSet" and revision:
+            return f"Deployment {owner['name'].removesuffix(f'-{revision}')}"
+        return f"{owner.get('kind')} {owner['name']}"
+    return ""
+
+
+def find_foreign(failing: Sequence[Manifest], working: Sequence[Manifest], refused_port: int = 0) -> list[str]:
+    """Return the workloads of the failing pods, if all of them run another application than the working pods.
+
+    A canary has its own workload too. But it has the same program, and declares or opens the Service's port.
+    """
+    own = set(map(get_workload, working))
+
+    def is_foreign(pod: Manifest) -> bool:
+        ports = {port["containerPort"] for each in get_containers(pod) for port in each.get("ports") or ()}
+        has_other_program = all(_list_repositories(pod).isdisjoint(_list_repositories(each)) for each in working)
+        return get_workload(pod) not in own and (has_other_program or refused_port not in {0, *ports})
+
+    if not working or not all(map(is_foreign, failing)):
+        return []
+    return sorted({get_workload(pod) or f"pod {get_name(pod)}" for pod in failing})
+
+
+def _list_repositories(pod: Manifest) -> set[str]:
+    """Return the last part of each image's name, without its tag. A mirror changes the other parts."""
+    images = (each.get("image", "") for each in get_value(pod, "spec.containers") or ())
+    return {re.split("[:@]", image.rpartition("/")[2])[0] for image in images}
 
 
 def _list_traits(pod: Manifest) -> set[str]:

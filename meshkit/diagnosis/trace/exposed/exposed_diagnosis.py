@@ -33,6 +33,7 @@ from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, HOP_TEST
 from meshkit.diagnosis.trace.exposed.exposed_findings import EXPOSED_PATH, find_causes
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod.proxy_names import UNREACHABLE
+from meshkit.services.expose.pod.status_page import describe_difference
 from meshkit.services.expose.requests import shared_traits
 
 WORST_FIRST: tuple[Verdict, ...] = ("broken", "unknown", "degraded", "healthy")
@@ -249,24 +250,29 @@ def _measure_application(evidence: ExposedEvidence) -> HopResult:
 
 def _weigh_requests(evidence: ExposedEvidence) -> HopVerdict:
     """Return whether each ready pod had enough real requests. Only those show faults of single paths or users."""
+    if evidence.avoided or evidence.differing:
+        return "degraded"
     has_enough = shared_traits.add_weights(evidence.recorded or ()) >= MIN_REQUESTS
     return "passes" if has_enough and not _list_rare_pods(evidence) else "unknown"
 
 
 def _list_rare_pods(evidence: ExposedEvidence) -> list[str]:
-    """Return the ready pods with too few real requests. An avoided pod has few because its fault is known."""
+    """Return the ready pods with too few real requests."""
     by_pod = Counter[str]()
     for each in evidence.recorded or ():
         by_pod[each.pod] += round(each.weight)
-    pods = evidence.application.pods
-    avoided = {proxy_status.find_avoided_name(each, pods) for each in evidence.avoided}
-    names = (get_name(pod) for pod in pods if is_ready(pod))
-    return [name for name in names if by_pod[name] < MIN_POD_REQUESTS and name not in avoided]
+    names = (get_name(pod) for pod in evidence.application.pods if is_ready(pod))
+    return [name for name in names if by_pod[name] < MIN_POD_REQUESTS]
 
 
 def _describe_gap(evidence: ExposedEvidence) -> str:
-    """Return the end of a sentence on why the real requests can't rule out a partial fault."""
-    if shared_traits.group_bad(evidence.recorded or ()):  # they do show one
+    """Return the end of a sentence on the partial fault that the real requests show, or can't rule out."""
+    if evidence.avoided:  # that is why the pod has few requests
+        name = proxy_status.find_avoided_name(evidence.avoided[0], evidence.application.pods)
+        return f"; the proxies avoid {proxy_status.describe_avoided_pod(evidence.avoided[0], name)}"
+    if evidence.differing:
+        return f"; {describe_difference(evidence.differing[0])}"
+    if shared_traits.group_bad(evidence.recorded or ()):  # they do show a fault
         return ""
     if shared_traits.add_weights(evidence.recorded or ()) < MIN_REQUESTS:
         return ", too few to show a partial fault"

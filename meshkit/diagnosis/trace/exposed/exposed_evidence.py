@@ -20,7 +20,7 @@ from meshkit.base.model.federation_state import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, is_breaking
 from meshkit.deploy.routed_services import TAKEOVER_LABEL
-from meshkit.diagnosis.trace.common.application_hop import describe_shared
+from meshkit.diagnosis.trace.common.application_hop import describe_shared, find_foreign
 from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
@@ -29,7 +29,7 @@ from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.access_rules import AccessRules, Block
 from meshkit.services.expose.pod.differing_pods import Level, Status
-from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL
+from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL, UNRESOLVED
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
 from meshkit.services.expose.pod.status_page import (
@@ -120,6 +120,12 @@ class Proxies:
         """Why pods leave the calls to their siblings."""
         return {pod: reason for pod, page in self.pages.items() if (reason := page["withdrawn"])}
 
+    @property
+    def has_failed_lookups(self) -> bool:
+        """Whether a proxy can't resolve the name of an imported Service."""
+        failures = (each for page in self.pages.values() for each in page["name_failures"].values())
+        return any(each.startswith(UNRESOLVED) for each in failures)
+
     def is_bypassed(self, pod: str) -> bool:
         """Return whether other pods get all new calls."""
         return bool(self.ready) and pod not in self.ready
@@ -136,6 +142,11 @@ class Application:
         """Return the pods with these addresses."""
         hosts = {each.rpartition(":")[0] for each in addresses}
         return [pod for pod in self.pods if get_value(pod, "status.podIP") in hosts]
+
+    def find_foreign(self, pods: Sequence[Manifest], *, is_refusing: bool) -> list[str]:
+        """Return the workloads of failing pods if these run another application than the Service's other pods."""
+        port = int(self.addresses[0].rpartition(":")[2]) if is_refusing and self.addresses else 0
+        return find_foreign(pods, [each for each in self.pods if each not in pods], refused_port=port)
 
 
 @dataclass(frozen=True)
@@ -157,6 +168,8 @@ class ExposedEvidence:
     mesh: Diagnosis | None = None
     gateways: Mapping[str, Collection[tuple[str, int]]] = field(default_factory=dict)
     blocking: Sequence[str] = ()
+    denied_nodes: Sequence[str] = ()
+    """The addresses from which the source's workload calls with ``hostNetwork``, and that some proxies don't admit."""
     application: Application = Application()
     gateway_pods: Mapping[str, Sequence[Manifest]] = field(default_factory=dict, repr=False)
     """The pods of the mesh gateways by datacenter."""

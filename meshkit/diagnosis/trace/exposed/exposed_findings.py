@@ -17,7 +17,7 @@ from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Proble
 from meshkit.base.process import invocation
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common.shared_evidence import describe_errors
-from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH
 from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, partial_fault_causes, symptom_causes
@@ -76,11 +76,38 @@ def _locate(evidence: ExposedEvidence, hop: Hop, problem: Problem) -> Location:
 EXPOSED_PATH = PathKind(PATH, (*symptom_causes.CLUSTERS, *partial_fault_causes.LINK, *EXPOSURE_CAUSES), _locate)
 
 
+OF_TESTED_PODS = frozenset(
+    {"application_refuses", "application_unreachable", "application_closes", "application_errors", "application_slow"}
+)
+OF_SOME_PODS = OF_TESTED_PODS | {"application_pod_avoided", symptom_causes.POD_DIFFERS, symptom_causes.REQUESTS_FAILING}
+"""The causes that can concern only some pods. Tests of each pod show these, or else the finding's subject."""
+
+
 def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     """Return the findings of a path. A deleted namespace explains all others."""
     found = EXPOSED_PATH.find(evidence, () if evidence.fault else symptom_causes.list_probed(evidence))
-    found = [each for each in found if not partial_fault_causes.is_effect(evidence, each)]
+    found = [_blame_selector(evidence, each) for each in found if not partial_fault_causes.is_effect(evidence, each)]
     return [each for each in found if each.code == NAMESPACE_DELETED] or found
+
+
+def find_foreign(evidence: ExposedEvidence, finding: Finding) -> list[str]:
+    """Return the workloads that cause a finding only because the Service selects their pods by mistake."""
+    application = evidence.application
+    if finding.hop != "service" or finding.code not in OF_SOME_PODS:
+        return []
+    named = [pod for pod in application.pods if get_name(pod) == finding.subject]
+    pods = application.find_pods(evidence.affected) if finding.code in OF_TESTED_PODS else named
+    return application.find_foreign(pods, is_refusing=finding.code == "application_refuses")
+
+
+def _blame_selector(evidence: ExposedEvidence, finding: Finding) -> Finding:
+    workloads = " and ".join(find_foreign(evidence, finding))
+    if not workloads:
+        return finding
+    command = kubectl(evidence.destination.context, evidence.path.home.namespace)
+    text = f"the selector of Service {evidence.service_name} is too wide, because it also matches {workloads}"
+    fix = f"narrow the Service's selector, or change the labels of {workloads}: {command} get pods --show-labels"
+    return Conclusion(text, fix).add_to(finding)
 
 
 BROKEN = "broken"
@@ -107,6 +134,8 @@ class ExposureSummary:
     evidence: Sequence[ExposedEvidence] = field(default=(), repr=False)
     """The paths of a deep examination, for the follow-ups of its issues."""
     exports: Reading = field(default_factory=Reading, repr=False)
+    unresolving: frozenset[str] = frozenset()
+    """The datacenters in which proxies can't resolve names."""
 
 
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
@@ -127,6 +156,7 @@ def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
             (path.exposure.traffic_name, path.port.port, path.caller.datacenter, path.server.datacenter)
             for path in broken
         ),
+        unresolving=frozenset(each.path.caller.datacenter for each in paths if each.source.has_failed_lookups),
     )
 
 

@@ -28,7 +28,7 @@ from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
 from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import read_pods
 from meshkit.diagnosis.trace.exposed.exposed_diagnosis import diagnose_ports
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, ExposedEvidence, Proxies
-from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes
+from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes, find_foreign
 from meshkit.diagnosis.trace.follow_ups import cluster_steps
 from meshkit.diagnosis.trace.follow_ups.follow_up_runner import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.mesh.collect.path_end_reader import read_sockets
@@ -262,6 +262,12 @@ def _allow_egress(subject: Subject) -> Conclusion | None:
     return Conclusion("", found.fix) if found else None
 
 
+def _explain_lookups(subject: Subject) -> Conclusion | None:
+    """Return the fix for the cluster's DNS if the proxies can't resolve names. The import's finding has the reason."""
+    found = cluster_steps.explain_dns(subject.kube) if subject.side.has_failed_lookups else None
+    return Conclusion("the cluster's DNS fails", found.fix) if found and found.fix else None
+
+
 def _explain_consul(subject: Subject) -> Conclusion | None:
     """Return why the proxies can't reach the Consul servers."""
     kube = subject.kube
@@ -398,11 +404,12 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "proxies_config_rejected": (partial(_quote_log, pattern="rejected"),),
     "proxies_connection_closed": (_explain_proxy_limits, _explain_gateway_limits),
     "proxies_connections_failing": (_explain_blocked_path,),
-    "proxies_consul_failed": (_explain_consul,),
+    "proxies_consul_failed": (_explain_lookups, _explain_consul),
     "proxies_envoy_silent": (_explain_delay,),
     "proxies_no_response": (_compare_callers, _explain_departure, _explain_arrival),
     "proxies_not_ready": (_explain_proxies,),
     "proxies_relay_silent": (_explain_exit, _explain_delay),
+    "proxies_task_failed": (_explain_lookups,),
     "requests_failing": (_explain_exit, _quote_application),
 }
 
@@ -423,5 +430,7 @@ def create_origins(context: Context, paths: Sequence[ExposedEvidence]) -> Origin
 
 
 def _list_steps(context: Context, evidence: ExposedEvidence, finding: Finding) -> list[Step]:
+    if find_foreign(evidence, finding):  # these pods need no repair
+        return []
     subject = Subject(context, evidence, finding)
     return [partial(step, subject) for step in STEPS.get(finding.code, ()) if not subject.side.error]

@@ -27,6 +27,7 @@ from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES, tls_causes
 from meshkit.diagnosis.trace.plain.causes.dns_causes import describe_lookup
 from meshkit.diagnosis.trace.plain.causes.plain_network_causes import list_differences
 from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Variation, summarize, summarize_counts
+from meshkit.diagnosis.trace.plain.plain_arguments import format_range
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, PolicyCheck
 from meshkit.diagnosis.trace.plain.pod.trace_messages import NO_TLS, REFUSED, RESET, TIMEOUT, Attempt
@@ -35,6 +36,10 @@ from meshkit.diagnosis.trace.plain.service_meshes import find_mesh
 ADMIT = (
     "admit the caller's namespace with the exposure's --allow-namespace, or with the ServiceExport's annotation "
     "meshkit.dev/allow-namespaces. If it is admitted, restore the proxies' NetworkPolicy: meshkit federate"
+)
+ADMIT_NODES = (
+    "admit the addresses of the caller's nodes, such as {}, with the exposure's --allow-range, "
+    "or with the ServiceExport's annotation meshkit.dev/allow-ranges"
 )
 
 
@@ -80,12 +85,19 @@ def _add_details(e: PlainEvidence, finding: Finding) -> Finding:
     return finding
 
 
+def _is_import(e: PlainEvidence) -> bool:
+    return e.backend is not None and e.backend.spec.get("selector") == PROXY_LABELS
+
+
 def _explain_import(e: PlainEvidence, finding: Finding) -> Iterator[Conclusion]:
     """Yield a replacement for a fix that would name a port or a Service that meshkit has generated."""
     backend = e.backend
-    if not backend or backend.spec.get("selector") != PROXY_LABELS:
+    if not backend or not _is_import(e):
         return
-    if finding.hop == "ingress policy":
+    if finding.hop == "ingress policy" and e.pod["spec"].get("hostNetwork"):
+        text = "with hostNetwork, the caller has its node's address, and reaches only the proxies on that node"
+        yield Conclusion(text, ADMIT_NODES.format(format_range(e.pod["status"]["podIP"])))
+    elif finding.hop == "ingress policy":
         yield Conclusion("", ADMIT)
     elif backend.namespace == SHARED_NAMESPACE and finding.subject == backend.name:
         yield Conclusion("", "check the ports and the problems of the exported Service: meshkit expose list")
@@ -274,7 +286,7 @@ def _get_verdict(e: PlainEvidence, cause: Finding | None) -> Verdict:
         return "broken"
     if not e.works:
         return "broken" if cause and not e.is_inconclusive else "unknown"
-    if cause and cause.hop == "application" and _fails_nearly_always(e):
+    if cause and ((cause.hop == "application" and _fails_nearly_always(e)) or _is_shut_out(e, cause)):
         return "broken"
     if e.failures or (cause and cause.severity != "error"):
         return "degraded"
@@ -282,6 +294,11 @@ def _get_verdict(e: PlainEvidence, cause: Finding | None) -> Verdict:
         # Only objects show this cause. The cluster may not enforce policies, and the proxy may have other routes.
         return "degraded" if cause.hop == "ingress policy" or e.attempts[0].is_success else "broken"
     return "broken" if cause else "healthy"
+
+
+def _is_shut_out(e: PlainEvidence, cause: Finding) -> bool:
+    """Return whether some of an exposure's proxies deny the source. Any lasting loss breaks a path to an exposure."""
+    return cause.hop == "ingress policy" and cause.severity == "error" and _is_import(e)
 
 
 def _fails_nearly_always(e: PlainEvidence) -> bool:

@@ -139,6 +139,9 @@ RETIRED = "no weight"
 
 REFUSED = "Connection refused"
 
+UNRESOLVED = "can't resolve the name"
+"""The start of the failure of a name that DNS doesn't answer."""
+
 NOT_ADMITTED = "a proxy doesn't accept connections from its namespace: "
 """The start of the failure of a name whose proxies can't reach each other. The connection's error follows."""
 

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from meshkit.base.protocols import conversations, protocol_catalog
 from meshkit.base.protocols.exchange_steps import Hello
 from meshkit.services.expose.pod.agent_state import SharedState
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY, REFUSED
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY, REFUSED, UNRESOLVED
 from meshkit.services.expose.pod.proxy_view import Address, Export, Import, View
 
 PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
@@ -167,7 +167,7 @@ def _test_name(port: Import) -> str:
     try:
         address = socket.gethostbyname(port["hostname"])
     except OSError as error:
-        return f"can't resolve the name ({error.strerror})"
+        return f"{UNRESOLVED} ({error.strerror})"
     return "" if port["protocol"] == "tcp" else _connect((address, port["port"]), may_greet=False)
 
 

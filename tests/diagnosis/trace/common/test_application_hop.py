@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshkit.diagnosis.trace.common.application_hop import ANY_IPV4, Destination
+from meshkit.diagnosis.trace.common.application_hop import ANY_IPV4, Destination, describe_shared, find_foreign
 
 SELECTOR = {"app": "web"}
 DETECTIONS = (
@@ -69,3 +69,32 @@ def test_workload_needs_all_labels_of_selector():
     labels = ({"app": "web", "tier": "front"}, {"app": "db"}, None)
     workloads = [{"spec": {"template": {"metadata": {"labels": each}}}} for each in labels]
     assert Destination(selector=SELECTOR).select_workloads(workloads) == workloads[:1]
+
+
+def create_replica(deployment, image="shop/web:1", ports=(80,), revision="1"):
+    owner = {"kind": "ReplicaSet", "name": f"{deployment}-{revision}"}
+    metadata = {"name": f"{owner['name']}-x", "labels": {"pod-template-hash": revision}, "ownerReferences": [owner]}
+    container = {"name": "app", "image": image, "ports": [{"containerPort": each} for each in ports]}
+    return {"metadata": metadata, "spec": {"containers": [container]}}
+
+
+@pytest.mark.parametrize(
+    ("pod", "refused_port", "is_foreign"),
+    [
+        (create_replica("worker", ports=()), 80, True),
+        (create_replica("worker", image="shop/mailer:1"), 0, True),
+        (create_replica("canary", image="mirror:5000/web@sha256:2"), 80, False),
+        (create_replica("canary", ports=()), 0, False),
+        (create_replica("web", image="shop/renamed:2", ports=(), revision="2"), 80, False),
+    ],
+)
+def test_only_another_application_is_foreign(pod, refused_port, is_foreign):
+    assert find_foreign([pod], [create_replica("web")], refused_port) == ["Deployment worker"] * is_foreign
+
+
+def test_revision_distinguishes_only_pods_of_one_workload():
+    working = [create_replica("web")]
+    assert describe_shared([create_replica("web", revision="2")], working).endswith("has revision 2")
+    assert describe_shared([create_replica("worker", revision="2")], working).endswith(
+        "has the owner Deployment worker"
+    )

@@ -320,6 +320,7 @@ def _detect_errors(evidence: ExposedEvidence) -> Problems:
     fix="repair or delete the pod. The proxies use a repaired pod again within about 6 minutes. "
     f"First read its log: {APPLICATION_LOGS}",
     severity="warning",
+    examines="application",
 )
 def _detect_avoided_pods(evidence: ExposedEvidence) -> Problems:
     path = evidence.path

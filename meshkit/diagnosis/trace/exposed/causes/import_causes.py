@@ -8,7 +8,9 @@ the intention and the JWT. If the user may not read that end, the trace notes th
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.exposure import PODS_SUFFIX
@@ -16,7 +18,9 @@ from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.symptom_causes import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, ExposedEvidence
-from meshkit.services.exports.pod.export_entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
+from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
+from meshkit.diagnosis.trace.plain.plain_arguments import format_range
+from meshkit.services.exports.pod.export_entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION, RANGES_ANNOTATION
 from meshkit.services.expose import headless_members, isolation_outcomes
 from meshkit.services.expose.planning.exposure_objects import is_own, is_own_service
 from meshkit.services.expose.planning.service_specs import is_headless
@@ -27,6 +31,7 @@ NOT_EXPOSED = "caller_not_exposed"
 EGRESS_DENIED = "caller_egress_denied"
 ALLOW_SHARED = "allow egress to namespace meshkit-system, without ports: {kubectl_origin} describe networkpolicies"
 REPAIR_ZONE = "restore the DNS server for exported Services, and the forwarding of its zone: meshkit federate"
+MAX_NODES = 5
 
 ROUTING = Causes[ExposedEvidence]("lookup")
 
@@ -244,6 +249,48 @@ def _detect_egress(evidence: ExposedEvidence) -> Problems:
         yield Problem(f"{text}; the cluster may not enforce NetworkPolicies", fix=fix, severity="warning")
     else:
         yield Problem(text, fix=fix)
+
+
+@ROUTING.add(
+    "caller_node_denied",
+    "the proxies' NetworkPolicy doesn't admit a workload with hostNetwork",
+    symptom="the workload's connections time out, unless they reach a proxy on its own node",
+    evidence="the workload's pods have their nodes' addresses, and no allowed range contains these",
+    fix="admit the nodes' addresses with --allow-range, or with the ServiceExport's annotation " + RANGES_ANNOTATION,
+    is_about_callers=True,
+)
+def _detect_denied_nodes(evidence: ExposedEvidence) -> Problems:
+    path = evidence.path
+    if not evidence.denied_nodes or not path.is_exposed:
+        return
+    text = (
+        f"{path.workload} uses hostNetwork, and NetworkPolicy {path.caller.namespace}/{PROXY} admits "
+        f"{format_names(evidence.denied_nodes, MAX_NODES)} only at proxies on the same node"
+    )
+    fix = create_range_fix(path, evidence.destination.context, evidence.denied_nodes)
+    outcome = isolation_outcomes.get_outcome(path.exposure, path.caller, evidence.source.isolation or {})
+    if outcome == isolation_outcomes.OPEN:
+        yield Problem(f"{text}; the cluster may not enforce NetworkPolicies", fix=fix, severity="warning")
+    else:
+        yield Problem(text, fix=fix)
+
+
+def create_range_fix(path: ExposedPath, context: str, nodes: Sequence[str]) -> str:
+    """Return the fix that admits nodes, and keeps the earlier ranges. ``context`` is that of the serving cluster."""
+    exposure = path.exposure
+    added = map(format_range, nodes) if len(nodes) <= MAX_NODES else ["NODE_SUBNET"]
+    ranges = list(dict.fromkeys((*exposure.allowed_ranges, *added)))
+    advice = "admit the caller's nodes, or their subnet if nodes change"
+    if exposure.is_shared:
+        annotation = f"{RANGES_ANNOTATION}={','.join(ranges)}"
+        command = f"{kubectl(context, exposure.namespace)} annotate --overwrite serviceexport {exposure.service}"
+        where = ", in each cluster that exports the Service" if len(exposure.sources) > 1 else ""
+        return f"{advice}{where}: {command} {annotation}"
+    if exposure.release:
+        return f"{advice}. In app.yaml, set allowNamespaces, and allowRanges to {', '.join(ranges)}. Then deploy again"
+    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
+    options = " ".join(f"--allow-range {each}" for each in ranges)
+    return f"{advice}: meshkit expose create {services} --as {exposure.hostname} {options}"
 
 
 @ROUTING.add(

@@ -235,7 +235,7 @@ def _detect_rejected_token(evidence: ExposedEvidence) -> Problems:
     "an exposure's proxies can't read from the Consul servers",
     symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
     evidence="the proxies report the error of their last request to Consul",
-    fix="check the servers, and that NetworkPolicies let the proxies reach them: meshkit status",
+    fix="check the Consul servers, and that NetworkPolicies let the proxies reach them: {kubectl} get networkpolicies",
     severity="warning",
 )
 def _detect_consul_errors(evidence: ExposedEvidence) -> Problems:

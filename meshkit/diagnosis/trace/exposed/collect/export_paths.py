@@ -10,11 +10,14 @@ from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
+from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import find_refusal_hint
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedName, ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import export_reader
+from meshkit.services.exports.export_objects import GROUP, VERSIONS
 from meshkit.services.exports.pod.export_documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State
 from meshkit.services.expose import headless_members, proxy_config
 
@@ -131,6 +134,25 @@ def find_similar(context: Context, namespace: str, name: str) -> Exposure | None
         for word in (each.service, each.hostname)
     }
     return next((known[each] for each in difflib.get_close_matches(name, known, 1, SIMILAR)), None)
+
+
+def find_unexported(context: Context, namespace: str, name: str) -> MeshkitError | None:
+    """Return the error for a Service that exists without a ServiceExport in all readable clusters that have it."""
+
+    def read(dc: Datacenter) -> list[bool]:
+        return [bool(context.kube[dc.name].get(Ref(kind, name, namespace))) for kind in ("Service", "ServiceExport")]
+
+    found, _ = context.try_each(read)
+    homes = [datacenter for datacenter, (has_service, _) in found.items() if has_service]
+    if not homes or any(has_export for _, has_export in found.values()):
+        return None
+    text = f"Service {namespace}/{name} in {' and '.join(homes)} has no ServiceExport"
+    if not context.federation.service_exports:
+        hint = "turn on ServiceExports, and then create one next to the Service: meshkit federate --service-exports"
+        return MeshkitError(f"{text}, and the federation has ServiceExports turned off", hint, scope=homes[0])
+    export = {"apiVersion": f"{GROUP}/{VERSIONS[-1]}", "kind": "ServiceExport", "metadata": {"name": name}}
+    command = f"{kubectl(context.get_cluster(homes[0]).context, namespace)} apply -f - <<EOF\n{dump_yaml(export)}EOF"
+    return MeshkitError(text, f"export the Service: {command}", scope=homes[0])
 
 
 def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:

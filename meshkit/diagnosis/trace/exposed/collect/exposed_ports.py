@@ -56,6 +56,8 @@ def find_exported(context: Context, source: Origin, destination: ExposedName) ->
     wanted = ExportName.create(destination)
     paths = export_paths.find_paths(context, origin, wanted, source.workload)
     if not paths and destination.host.is_full:
+        if unexported := export_paths.find_unexported(context, wanted.namespace, wanted.name):
+            raise UsageError(unexported.text, unexported.hint)
         hint = "correct the name, or create a ServiceExport next to the Service. List all: meshkit expose list"
         if not context.federation.service_exports:
             hint = "turn on ServiceExports: meshkit federate --service-exports"

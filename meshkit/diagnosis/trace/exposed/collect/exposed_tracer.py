@@ -18,7 +18,7 @@ from functools import partial
 from time import monotonic
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.kubernetes import Manifest, get_name, is_ready, is_selected
+from meshkit.base.kubernetes import Manifest, get_name, get_value, is_ready, is_selected
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.concurrent_calls import call_all
@@ -30,7 +30,7 @@ from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed import connection_legs
 from meshkit.diagnosis.trace.exposed.causes.import_causes import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptom_causes import NO_RESPONSE, list_probed
-from meshkit.diagnosis.trace.exposed.collect import exposure_survey, namespace_proxies, replica_tests
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey, host_callers, namespace_proxies, replica_tests
 from meshkit.diagnosis.trace.exposed.collect.exposure_survey import (
     STEP_S,
     Paths,
@@ -100,12 +100,16 @@ def _check_workload(context: Context, found: Paths) -> Paths:
     if not (workload or found[0].path.exposure.is_shared) or found[0].source.error:
         return found
     try:
-        labels = namespace_proxies.read_labels(context, origin, workload) if workload else None
+        template = namespace_proxies.read_template(context, origin, workload) if workload else {}
+        if get_value(template, "spec.hostNetwork"):  # no egress policy applies to such pods
+            nodes = host_callers.list_nodes(context, origin, template)
+            return [replace(each, denied_nodes=host_callers.find_denied(context, each.path, nodes)) for each in found]
         policies = context.kube[origin.datacenter].list("NetworkPolicy", origin.namespace)
     except UsageError:
         raise
     except MeshkitError as error:
         return [add_error(each, f"NetworkPolicies of {workload or origin}", error) for each in found]
+    labels = (get_value(template, "metadata.labels") or {}) if workload else None
     find = partial(find_blocking_policies, policies, labels, is_local=origin == found[0].path.caller)
     return [replace(each, blocking=find(each.path.port.proxy_port)) for each in found]
 

@@ -42,7 +42,7 @@ def examine_exposures(context: Context, *, deep: bool = False) -> exposed_findin
     context = exports.add_to(context)
     found = read_paths(context)
     if deep:
-        found = add_connections(context, found)
+        found = _read_applications(context, add_connections(context, found), lambda each: bool(each.affected))
     examined = replace(exposed_findings.summarize(found), evidence=found if deep else (), exports=exports)
     used = {place.datacenter for place in find_places(context.federation.all_exposures)}
     missing = used - {dc.name for dc in context.clusters}
@@ -62,7 +62,7 @@ def read_paths(context: Context) -> Paths:
         if {path.caller.datacenter, path.server.datacenter} <= known
     ]
     found = read_gateways(context, list(map(_add_entrance_tests, read_proxies(context, paths))))
-    return _read_applications(context, add_records(context, found, _has_bad_requests))
+    return _read_applications(context, add_records(context, found, _has_bad_requests), _has_bad_pods)
 
 
 def _add_entrance_tests(evidence: ExposedEvidence) -> ExposedEvidence:
@@ -85,12 +85,14 @@ def _has_bad_requests(evidence: ExposedEvidence) -> bool:
     return bool(evidence.outcomes["requests"] or evidence.stalls or evidence.differing)
 
 
-def _read_applications(context: Context, found: Paths) -> Paths:
-    """Read the applications with avoided pods or bad requests. If that fails, the fixes name no pod."""
+def _has_bad_pods(evidence: ExposedEvidence) -> bool:
+    return bool(evidence.avoided or evidence.differing or evidence.recorded)
+
+
+def _read_applications(context: Context, found: Paths, is_wanted: Callable[[ExposedEvidence], bool]) -> Paths:
+    """Read the applications of the wanted paths. If that fails, the fixes name no pod."""
     calls = {
-        (each.path.server, each.path.key): partial(read_application, context, each)
-        for each in found
-        if each.avoided or each.differing or each.recorded
+        (each.path.server, each.path.key): partial(read_application, context, each) for each in found if is_wanted(each)
     }
     read, _ = call_all(calls, STEP_S, limit=CONCURRENT_CALLS)
     return [replace(each, application=read.get((each.path.server, each.path.key), each.application)) for each in found]

@@ -60,10 +60,20 @@ UNKNOWN_NAME = "dns_name_unknown"
 
 def find_by_name(clusters: Mapping[str, Kube], source: ObjectName, target: Target | ObjectName) -> PathService | None:
     """Return the Service in a name that meshkit's DNS server for exports answers, if the cluster has one."""
+    service = _parse_export(source, target)
+    return service if service and _has_controller(clusters[service.context], service) else None
+
+
+def find_unresolved_export(source: ObjectName, target: Target | ObjectName, near: Diagnosis) -> PathService | None:
+    """Return the Service in the name of an export, if the DNS server has answered without an address."""
+    is_unresolved = near.cause and near.cause.code in (UNKNOWN_NAME, "dns_server_error")
+    return _parse_export(source, target) if is_unresolved else None
+
+
+def _parse_export(source: ObjectName, target: Target | ObjectName) -> PathService | None:
     if not isinstance(target, Target) or not (host := parse_host(target.host)).is_full:
         return None
-    service = PathService(source.cluster, host.namespace, name=host.name, port=target.port, member=host.member)
-    return service if _has_controller(clusters[service.context], service) else None
+    return PathService(source.cluster, host.namespace, name=host.name, port=target.port, member=host.member)
 
 
 def find_on_path(

@@ -214,10 +214,14 @@ def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
 
 def read_labels(context: Context, place: Place, workload: str) -> Mapping[str, str]:
     """Return the labels of a workload's pods, or raise UsageError if the workload does not exist."""
+    return dict(get_value(read_template(context, place, workload), "metadata.labels") or {})
+
+
+def read_template(context: Context, place: Place, workload: str) -> Manifest:
+    """Return a workload's template for pods, or the pod with that name. Raise UsageError if neither exists."""
     for kind in ("Deployment", "StatefulSet", "daemonsets.v1.apps", "Job", "CronJob", "Pod"):
         if found := context.kube[place.datacenter].get(Ref(kind, workload, place.namespace)):
-            pod = get_value(found, "spec.template") or get_value(found, "spec.jobTemplate.spec.template") or found
-            return dict(get_value(pod, "metadata.labels") or {})
+            return get_value(found, "spec.template") or get_value(found, "spec.jobTemplate.spec.template") or found
     command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
     raise UsageError(
         f"{place} has no workload or pod {workload}", f"list them: {command} get deployments,statefulsets,pods"

@@ -69,7 +69,10 @@ def read_local(objects: Objects, pod: Manifest, backend: Backend, protocol: str 
         flows = [Flow(client, Party(str(backend), is_unidentified=True), backend.port, protocol, service)]
     # Policies never block a pod's own node.
     filtered = [each for each in flows if get_value(each.server.pod, "status.hostIP") != client.address]
-    return Leg(backend, _check(objects, flows, "egress"), _check(objects, filtered, "ingress"))
+    ingress = _check(objects, filtered, "ingress")
+    if ingress.verdict == "denied" and len(filtered) < len(flows):
+        ingress = replace(ingress, verdict="partly")
+    return Leg(backend, _check(objects, flows, "egress"), ingress)
 
 
 def read_egress(

@@ -71,3 +71,11 @@ def test_answer_of_other_datacenter_hides_no_errors(monkeypatch):
     assert detect(direct={FIRST: FAST | {"status": 500}}) == [
         ("application_errors", "service", "api in eks returned HTTP status 500")
     ]
+
+
+@pytest.mark.parametrize(("first", "second", "is_named"), [(200, 401, True), (302, 403, True), (404, 401, False)])
+def test_only_pod_that_rejects_an_accepted_request_differs(first, second, is_named):
+    found = detect(direct={FIRST: FAST | {"status": first}, SECOND: FAST | {"status": second}})
+    assert [(code, "pod api-2 answered" in text) for code, _, text in found] == [
+        ("application_pod_differs", True)
+    ] * is_named
