@@ -20,7 +20,7 @@ from meshkit.base.model.federation_state import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, is_breaking
 from meshkit.deploy.routed_services import TAKEOVER_LABEL
-from meshkit.diagnosis.trace.common.application_hop import describe_shared
+from meshkit.diagnosis.trace.common.application_hop import describe_shared, find_foreign
 from meshkit.diagnosis.trace.common.consul_catalog import Instance
 from meshkit.diagnosis.trace.common.shared_evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
@@ -28,10 +28,18 @@ from meshkit.diagnosis.trace.exposed.connection_legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.access_rules import AccessRules, Block
-from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL
+from meshkit.services.expose.pod.differing_pods import Level, Status
+from meshkit.services.expose.pod.proxy_names import NOT_ADMITTED, REFUSAL, UNRESOLVED
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.recent_outcomes import MIN_PERIOD_S
-from meshkit.services.expose.pod.status_page import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
+from meshkit.services.expose.pod.status_page import (
+    AvoidedPod,
+    DestinationStatus,
+    DifferingPod,
+    Outcomes,
+    ProxyStatus,
+    is_failing,
+)
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 from meshkit.services.expose.requests.recorded_requests import APPLICATION, OK, RecordedRequest
 
@@ -51,6 +59,13 @@ RECORD = "recorded requests"
 def has_failed(answer: Json) -> bool:
     """Return whether a test request got no response, a proxy's error or a server error."""
     return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
+
+
+def find_rejecting(answers: Mapping[str, Json]) -> dict[str, int]:
+    """Return the status of each address that rejects or redirects a request that another address accepts."""
+    levels = {at: Status(each["status"]).level for at, each in answers.items() if not has_failed(each)}
+    best = min(levels.values(), default=Level.FAILED)
+    return {at: answers[at]["status"] for at, level in levels.items() if best < level < Level.FAILED}
 
 
 @dataclass(frozen=True)
@@ -105,6 +120,12 @@ class Proxies:
         """Why pods leave the calls to their siblings."""
         return {pod: reason for pod, page in self.pages.items() if (reason := page["withdrawn"])}
 
+    @property
+    def has_failed_lookups(self) -> bool:
+        """Whether a proxy can't resolve the name of an imported Service."""
+        failures = (each for page in self.pages.values() for each in page["name_failures"].values())
+        return any(each.startswith(UNRESOLVED) for each in failures)
+
     def is_bypassed(self, pod: str) -> bool:
         """Return whether other pods get all new calls."""
         return bool(self.ready) and pod not in self.ready
@@ -121,6 +142,11 @@ class Application:
         """Return the pods with these addresses."""
         hosts = {each.rpartition(":")[0] for each in addresses}
         return [pod for pod in self.pods if get_value(pod, "status.podIP") in hosts]
+
+    def find_foreign(self, pods: Sequence[Manifest], *, is_refusing: bool) -> list[str]:
+        """Return the workloads of failing pods if these run another application than the Service's other pods."""
+        port = int(self.addresses[0].rpartition(":")[2]) if is_refusing and self.addresses else 0
+        return find_foreign(pods, [each for each in self.pods if each not in pods], refused_port=port)
 
 
 @dataclass(frozen=True)
@@ -142,6 +168,8 @@ class ExposedEvidence:
     mesh: Diagnosis | None = None
     gateways: Mapping[str, Collection[tuple[str, int]]] = field(default_factory=dict)
     blocking: Sequence[str] = ()
+    denied_nodes: Sequence[str] = ()
+    """The addresses from which the source's workload calls with ``hostNetwork``, and that some proxies don't admit."""
     application: Application = Application()
     gateway_pods: Mapping[str, Sequence[Manifest]] = field(default_factory=dict, repr=False)
     """The pods of the mesh gateways by datacenter."""
@@ -246,6 +274,11 @@ class ExposedEvidence:
         return proxy_status.merge_avoided_pods(pod for each in by_port for pod in each.get(self.path.key, ()))
 
     @property
+    def differing(self) -> list[DifferingPod]:
+        """The pods that reject or redirect real requests that their siblings accept."""
+        return proxy_status.merge_differing_pods(self.destination.serving.values(), self.path.key)
+
+    @property
     def error(self) -> str:
         """The reason why the request failed, after ``client``, ``source``, ``destination`` or ``application``."""
         return str(self.answer["error"]) if self.answer else ""
@@ -331,6 +364,11 @@ class ExposedEvidence:
         return {at: each for at, each in connected.items() if has_failed(each)}
 
     @property
+    def rejected_directly(self) -> dict[str, int]:
+        """The statuses with which addresses have rejected or redirected the request, if another one has accepted it."""
+        return find_rejecting(self.direct)
+
+    @property
     def affected(self) -> list[str]:
         """The application's addresses whose connections fail, or else whose requests fail or are slow."""
         unconnected = [at for at, result in self.connections.items() if result != CONNECTED]
@@ -351,7 +389,9 @@ class ExposedEvidence:
     def _is_failure_elsewhere(self, pods: Collection[str]) -> bool:
         """Return whether other pods fail real requests too. One test for each pod then picks pods by chance."""
         bad = [
-            each.pod for each in self.recent_requests if each.outcome != OK and each.stage == APPLICATION and each.pod
+            each.pod
+            for each in self.recent_requests
+            if each.outcome != OK and each.stage == APPLICATION and each.pod and not each.is_unusual
         ]
         others = sum(pod not in pods for pod in bad)
         return bool(pods) and is_failing(Outcomes(requests=len(bad), failed=others, unanswered=0))

@@ -18,7 +18,7 @@ from functools import partial
 from time import monotonic
 
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.kubernetes import Manifest, get_name, is_ready, is_selected
+from meshkit.base.kubernetes import Manifest, get_name, get_value, is_ready, is_selected
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.concurrent_calls import call_all
@@ -30,7 +30,7 @@ from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.diagnosis.trace.exposed import connection_legs
 from meshkit.diagnosis.trace.exposed.causes.import_causes import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptom_causes import NO_RESPONSE, list_probed
-from meshkit.diagnosis.trace.exposed.collect import exposure_survey, namespace_proxies, replica_tests
+from meshkit.diagnosis.trace.exposed.collect import exposure_survey, host_callers, namespace_proxies, replica_tests
 from meshkit.diagnosis.trace.exposed.collect.exposure_survey import (
     STEP_S,
     Paths,
@@ -48,6 +48,7 @@ from meshkit.diagnosis.trace.exposed.exposed_evidence import (
     ROUND_TRIPS,
     ExposedEvidence,
     Proxies,
+    find_rejecting,
     has_failed,
 )
 from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes
@@ -99,12 +100,16 @@ def _check_workload(context: Context, found: Paths) -> Paths:
     if not (workload or found[0].path.exposure.is_shared) or found[0].source.error:
         return found
     try:
-        labels = namespace_proxies.read_labels(context, origin, workload) if workload else None
+        template = namespace_proxies.read_template(context, origin, workload) if workload else {}
+        if get_value(template, "spec.hostNetwork"):  # no egress policy applies to such pods
+            nodes = host_callers.list_nodes(context, origin, template)
+            return [replace(each, denied_nodes=host_callers.find_denied(context, each.path, nodes)) for each in found]
         policies = context.kube[origin.datacenter].list("NetworkPolicy", origin.namespace)
     except UsageError:
         raise
     except MeshkitError as error:
         return [add_error(each, f"NetworkPolicies of {workload or origin}", error) for each in found]
+    labels = (get_value(template, "metadata.labels") or {}) if workload else None
     find = partial(find_blocking_policies, policies, labels, is_local=origin == found[0].path.caller)
     return [replace(each, blocking=find(each.path.port.proxy_port)) for each in found]
 
@@ -350,11 +355,17 @@ def _measure_import(context: Context, evidence: ExposedEvidence, request: Reques
 
 
 def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> dict[str, Json]:
-    """Call each address of the application from the destination's proxy. A delay counts only if it occurs twice."""
+    """Call each address of the application from the destination's proxy. Delays and rejections must occur twice."""
     call = partial(send_request, context, evidence.destination, evidence.path, request)
     answers = call(evidence.application.addresses)
     slow = [at for at, each in answers.items() if each["seconds"] > SLOW_RESPONSE_S and not has_failed(each)]
-    return answers | call(slow) if slow and not evidence.is_slow else answers
+    if slow and not evidence.is_slow:
+        answers |= call(slow)
+    if rejecting := find_rejecting(answers):
+        # A rate limit that all pods share also rejects some requests, but not the same ones each time.
+        again = find_rejecting(call([at for at, each in answers.items() if not has_failed(each)]))
+        return {at: each for at, each in answers.items() if rejecting.get(at) == again.get(at) or at not in rejecting}
+    return answers
 
 
 @repeated
