@@ -22,7 +22,7 @@ from meshkit.probes.outages.outage_records import Kind, Outage
 from meshkit.probes.reasons import REASONS, UNCHECKED
 
 T = TypeVar("T")
-OF_REQUESTS = ("requests_failing", "application_pod_avoided")
+OF_REQUESTS = ("requests_failing", "application_pod_avoided", "application_pod_differs")
 """The causes of exposures that come from the same reports of the proxies as outages."""
 TEST = "repair the receiver or its Secret, then send a test message: meshkit probe schedule test"
 

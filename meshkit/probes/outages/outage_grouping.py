@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 
 from meshkit.base.model.thresholds import HEAVY_LOSS
 from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
@@ -17,8 +18,7 @@ from meshkit.probes.outages.episode_detection import CALM_S
 from meshkit.probes.outages.outage_records import (
     AFTERMATH_S,
     APPLICATION,
-    AVOIDED_PODS,
-    REQUESTS,
+    FROM_PROXIES,
     Episode,
     Evidence,
     Outage,
@@ -82,7 +82,7 @@ def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
     """Return the outages that last or have ended after ``since``, oldest first."""
     episodes = sorted(records.episodes, key=lambda each: (each.began, each.key))
     groups = _group_probes([each for each in episodes if not each.is_from_proxies])
-    for alike in ((REQUESTS, "down"), (REQUESTS, "loss"), (AVOIDED_PODS, "loss")):
+    for alike in product(FROM_PROXIES, ("down", "loss")):
         groups += _group(each for each in episodes if (each.series.probe, each.kind) == alike)
     groups.sort(key=lambda group: group.began)
     evidence = sorted(records.evidence, key=lambda each: each.at)

@@ -24,6 +24,8 @@ KINDS: tuple[Kind, ...] = get_args(Kind)
 # down and loss, because released versions refuse to read other kinds.
 REQUESTS = "real requests"
 AVOIDED_PODS = "avoided pods"
+DIFFERING_PODS = "differing pods"
+FROM_PROXIES = (DIFFERING_PODS, AVOIDED_PODS, REQUESTS)
 APPLICATION = "application"
 """A layer, and the reason of real requests that the application itself has failed."""
 
@@ -79,7 +81,7 @@ class Episode:
     @property
     def is_from_proxies(self) -> bool:
         """Whether the episode is about real requests. Its counts are then those of the worst reading."""
-        return self.series.probe in (REQUESTS, AVOIDED_PODS)
+        return self.series.probe in FROM_PROXIES
 
     @property
     def key(self) -> str:
@@ -338,6 +340,6 @@ def _get_target_layer(episode: Episode) -> str:
 def _rank(episode: Episode) -> tuple[int, int, bool]:
     """Return a sort key. Proxies and trains of packets report more than the probes of the same fault."""
     probe = episode.series.probe
-    ordered = (*LAYERS, AVOIDED_PODS, REQUESTS)
+    ordered = (*LAYERS, *FROM_PROXIES)
     height = ordered.index(probe) if probe in ordered else len(ordered) + TARGET_LAYERS.index(get_layer(episode))
     return height, KINDS.index(episode.kind), not episode.is_of_packets

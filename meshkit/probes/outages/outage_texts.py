@@ -8,7 +8,15 @@ from datetime import UTC, datetime
 
 from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
 from meshkit.probes.evaluation.expect import HAS_RESULTS
-from meshkit.probes.outages.outage_records import AFTERMATH_S, AVOIDED_PODS, LARGE_PACKETS, Episode, Evidence, Outage
+from meshkit.probes.outages.outage_records import (
+    AFTERMATH_S,
+    AVOIDED_PODS,
+    DIFFERING_PODS,
+    LARGE_PACKETS,
+    Episode,
+    Evidence,
+    Outage,
+)
 from meshkit.probes.reasons import OK, REASONS, format_one_line
 
 CONNECTIONS = {
@@ -64,7 +72,7 @@ def describe_requests(episode: Episode) -> str:
     """Return what proxies have reported at the worst time of an episode."""
     if episode.series.probe == AVOIDED_PODS:
         return f"{episode.detail}, after {episode.bad} of {episode.sent} requests failed there"
-    return f"at the peak, {episode.detail}"
+    return episode.detail if episode.series.probe == DIFFERING_PODS else f"at the peak, {episode.detail}"
 
 
 def find_command(outage: Outage) -> str:

@@ -28,7 +28,7 @@ def fail(began, ended=math.inf, failed=40, key="requests", **values):
 
     def add(page, now):
         if began <= now < ended + WINDOW_S:
-            page[key] = [*page[key], row | {"age_s": max(0, now - ended)}]
+            page[key] = [*page.get(key, ()), row | {"age_s": max(0, now - ended)}]
 
     return add
 
@@ -182,3 +182,9 @@ def test_symptoms_of_one_pod_are_one_outage_that_ends_with_the_last():
 def test_later_failure_of_all_pods_does_not_hide_in_an_avoided_pod():
     run = Traffic(fail(20, key="avoided_pods"), fail(300, 400)).run(600)
     assert [(each.severity, bool(each.ended)) for each in run.outages] == [("warning", False), ("critical", True)]
+
+
+def test_pod_that_differs_from_its_siblings_is_a_warning():
+    run = Traffic(fail(20, 200, key="differing_pods", detail="pod web-7 returns status 401")).run(700)
+    assert run.titles == [f"{word}: aks → eks/shop/web (application)" for word in ("Warning", "Warning resolved")]
+    assert run.lines[0].endswith("application: pod web-7 returns status 401")

@@ -1,4 +1,4 @@
-"""Find episodes in real requests, from the proxies' reports of failed requests and avoided pods.
+"""Find episodes in real requests, from the proxies' reports of failed requests and of bad pods.
 
 The agent asks the proxies of each namespace in turn, at a rate that doesn't grow with the number of namespaces. A
 proxy reports a failure for up to a minute. So only new failures extend a streak, and one burst starts no episode.
@@ -20,7 +20,15 @@ from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import ProgramError
 from meshkit.base.redaction import shorten
 from meshkit.probes.outages.episode_detection import CALM_S, MAX_SILENCE_S
-from meshkit.probes.outages.outage_records import APPLICATION, AVOIDED_PODS, MAX_NUMBER, REQUESTS, Episode, Kind
+from meshkit.probes.outages.outage_records import (
+    APPLICATION,
+    AVOIDED_PODS,
+    DIFFERING_PODS,
+    MAX_NUMBER,
+    REQUESTS,
+    Episode,
+    Kind,
+)
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.sample import Series
 
@@ -46,7 +54,7 @@ _DATACENTER = re.compile(r"[\w-]{1,64}", re.ASCII)
 
 @dataclass(frozen=True)
 class Failure:
-    """The recent failures of a Service, or of its avoided pods. ``age_s`` is the time since the last one."""
+    """The recent failures of a Service, or of its avoided or differing pods. ``age_s`` is the time since the last one."""
 
     probe: str
     service: str
@@ -148,7 +156,11 @@ class ProxyReader:
 
 def _parse(namespace: str, page: Mapping[str, Any], interval_s: float) -> Reading:
     try:
-        rows = [(REQUESTS, row) for row in page["requests"]] + [(AVOIDED_PODS, row) for row in page["avoided_pods"]]
+        rows = [
+            *((REQUESTS, row) for row in page["requests"]),
+            *((AVOIDED_PODS, row) for row in page["avoided_pods"]),
+            *((DIFFERING_PODS, row) for row in page.get("differing_pods", ())),
+        ]
         failures = [_parse_failure(probe, row) for probe, row in rows[:MAX_FAILURES]]
         is_complete = bool(page["is_complete"]) and len(rows) <= MAX_FAILURES
         totals = [_parse_totals(each) if each else None for each in page.get("totals", ())]
@@ -204,6 +216,7 @@ RULES: dict[tuple[str, Kind], Rule] = {
     (REQUESTS, "down"): Rule(readings=4, span_s=20.0, gap_s=0.0),
     (REQUESTS, "loss"): Rule(readings=8, span_s=90.0, gap_s=15.0),
     (AVOIDED_PODS, "loss"): Rule(readings=2, span_s=45.0, gap_s=0.0),  # a pod gets its first trial after 30 s
+    (DIFFERING_PODS, "loss"): Rule(readings=2, span_s=45.0, gap_s=0.0),  # the pods of a rollout can differ briefly
 }
 
 
@@ -265,7 +278,7 @@ class RequestTracker:
         """Return the streaks that a failure extends. No warning starts during a critical episode."""
         down = _Key(namespace, failure.service, failure.probe, "down")
         loss = down._replace(kind="loss")
-        if failure.probe == AVOIDED_PODS:
+        if failure.probe != REQUESTS:
             return [loss]
         is_down = self._has_episode(down)
         keys = []
