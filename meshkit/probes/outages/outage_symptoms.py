@@ -96,7 +96,7 @@ def _is_of_application(episode: Episode) -> bool:
 def _join_services(outages: Sequence[Outage]) -> list[Outage]:
     """Join outages that are sorted by their start. Those of proxies come first, because only they name the Service."""
     joined: list[Outage] = []
-    others = []
+    others: list[Outage] = []
     for outage in sorted(outages, key=lambda each: not each.episodes[0].is_from_proxies):
         if not _join(joined, outage, _has_same_fault, _merge):
             (joined if outage.episodes[0].is_from_proxies else others).append(outage)

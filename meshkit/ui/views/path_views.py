@@ -283,7 +283,7 @@ def _measured(report: ProbeReport, at: float) -> Markup:
 
 
 def _series(report: ProbeReport) -> Iterator[Markup]:
-    """Yield the layers and one history, with the others collapsed. It is that of the last outage, or the highest one."""
+    """Yield the layers and the history of the last outage's layer, or else of the highest one. Collapse the others."""
     for link in report.links:
         yield tag("div", draw_layers(link), class_="found")
     order = list(LAYERS)

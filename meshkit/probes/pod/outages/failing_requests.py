@@ -54,7 +54,7 @@ _DATACENTER = re.compile(r"[\w-]{1,64}", re.ASCII)
 
 @dataclass(frozen=True)
 class Failure:
-    """The recent failures of a Service, or of its avoided or differing pods. ``age_s`` is the time since the last one."""
+    """The recent failures of a Service, or of its bad pods. ``age_s`` is the time since the last one."""
 
     probe: str
     service: str

@@ -190,7 +190,9 @@ def read_servers(cluster: str, namespaces: Collection[str], hosts: Iterable[str]
         namespace = get_namespace(host)
         is_export = ".svc.clusterset." in host
         proxies = SHARED_NAMESPACE if is_export else namespace
-        for route in read(proxies) if proxies in namespaces else ():
+        if proxies not in namespaces:
+            continue
+        for route in read(proxies):
             owner, _, name = route.exposure.partition("/") if is_export else (namespace, "", route.name)
             if is_service(host, name, [owner]) and cluster not in route.served_by:
                 found[host] = sorted({*route.served_by, *route.unreachable} - {cluster})
