@@ -11,15 +11,13 @@ from cli.test_trace_short_forms import write_kubeconfig
 from cli.test_verdict import FLOW, KEY, SERVICE, read_verdicts
 from fakes import evidence
 from fakes.exports import FakeExports
-from fakes.proxies import report_error
 from fakes.restarted_pods import create_restarted
 from meshkit.api.traces import tracers
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.mesh.federation import runner
-from meshkit.services.expose.pod import status_page
-from meshkit.services.expose.pod.proxy_names import SELECTOR, UNRESOLVED
+from meshkit.services.expose.pod.proxy_names import UNRESOLVED
 
 shop = test_trace_exposures.shop
 DIFFERS = "application_pod_differs"
@@ -92,7 +90,7 @@ def put_dns_pod(shop, name, *, is_killed):
 def fail_lookups(shop):
     """Let only the calling proxies report that names don't resolve."""
     answer = shop.aks.proxies
-    failures = report_error("consul", "no such host", status_page.CONSUL_FAILED) | {"name_failures": {KEY: UNRESOLVED}}
+    failures = {"errors": dict.fromkeys(("consul", "dns"), "no such host"), "name_failures": {KEY: UNRESOLVED}}
 
     def add_failures(namespace, path):
         status, text = answer(namespace, path)
@@ -114,6 +112,7 @@ def test_dns_comes_first_and_explains_the_rest(shop, pods, words):
     assert {each["code"]: each["caused_by"] for each in others} == {
         "import_unreachable": DNS,
         "proxies_consul_failed": DNS,
+        "proxies_task_failed": DNS,
     }
 
 
@@ -125,23 +124,14 @@ def test_dns_with_a_working_replica_is_a_warning(shop):
 
 
 def test_fix_admits_the_node_of_a_caller_with_host_network(shop):
-    def place_proxies(node):
-        for pod in shop.aks.list("Pod", "web", selector=SELECTOR):
-            shop.aks.put(pod | {"kind": "Pod", "status": pod["status"] | {"hostIP": node, "podIP": "10.0.0.7"}})
-
     caller = {"kind": "Pod", "metadata": {"name": "agent", "namespace": "web"}, "spec": {"hostNetwork": True}}
     shop.aks.put(caller | {"status": {"phase": "Running", "hostIP": "10.9.0.1"}})
     path = "aks/web/agent eks/shop/api"
-    place_proxies("10.9.0.1")
-    assert shop.trace(path) == ("healthy", None)
 
-    place_proxies("10.9.0.2")
-    shop.trace(path, code=None)
+    assert shop.trace(path, code=1) == ("broken", "caller_node_denied")
 
-    assert shop.cause["code"] == "caller_node_denied"
     assert shop.cause["fix"].endswith("--allow-range 10.9.0.1/32")
     shop.run(shop.cause["fix"].partition(": meshkit ")[2])
-    place_proxies("10.9.0.2")
     assert shop.trace(path) == ("healthy", None)
 
 

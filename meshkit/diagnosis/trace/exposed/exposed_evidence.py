@@ -122,8 +122,9 @@ class Proxies:
 
     @property
     def has_failed_lookups(self) -> bool:
-        """Whether a proxy can't resolve the name of an imported Service."""
-        failures = (each for page in self.pages.values() for each in page["name_failures"].values())
+        """Whether a proxy can resolve neither an imported Service nor its peers. One name may just be missing."""
+        pages = (page for page in self.pages.values() if "dns" in page["errors"])
+        failures = (each for page in pages for each in page["name_failures"].values())
         return any(each.startswith(UNRESOLVED) for each in failures)
 
     def is_bypassed(self, pod: str) -> bool:
