@@ -137,7 +137,7 @@ def test_fix_admits_the_node_of_a_caller_with_host_network(shop):
 
 @pytest.mark.usefixtures("healthy_gateways")
 @pytest.mark.parametrize(
-    ("options", "fix"), [([], "--service-exports"), (["--service-exports"], "kind: ServiceExport")]
+    ("options", "fix"), [([], "--service-exports"), (["--service-exports"], '"kind":"ServiceExport"')]
 )
 def test_trace_names_the_missing_export(world, meshkit, monkeypatch, tmp_path, options, fix):  # noqa: PLR0913, PLR0917
     def trace(name):

@@ -32,6 +32,7 @@ OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity !
 ON_LINKS = frozenset({"proxies_no_response", "proxies_handshakes_failing", "requests_failing", "requests_slow"})
 CAUSED_BY: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(ON_LINKS, health_check.LINK_FAULTS),
+    "requests_slow": (*health_check.LINK_FAULTS, "scheduled_probes_degraded"),
     "proxies_cannot_renew": health_check.QUERY_FAULTS,
     "proxies_certificate_expired": health_check.SERVER_FAULTS,
     "proxies_consul_failed": health_check.SERVER_FAULTS,

@@ -73,8 +73,8 @@ class Detection:
     @property
     def can_explain(self) -> bool:
         """Whether the problem can have consequences. A probe of the user's own target shows nothing about a link."""
-        if self.check is schedule_checks.FAILING and not self.problem.destination:
-            return False
+        if self.check in (schedule_checks.FAILING, schedule_checks.DEGRADED):
+            return bool(self.problem.destination)
         return get_verdict(self.check, self.problem) == "fail" and not self.problem.is_partial
 
 

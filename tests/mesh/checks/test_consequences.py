@@ -5,12 +5,14 @@ from graphlib import TopologicalSorter
 
 import pytest
 
-from fakes.outages import create_cut
+from fakes.outages import create_cut, create_loss
 from mesh.checks.test_federation_checks import BROKEN, with_consul, with_eks
 from meshkit.base.model.federation_state import LinkState
 from meshkit.diagnosis.health.health_evaluator import CHECKS, evaluate
 from meshkit.diagnosis.health.health_observation import Observation
 from meshkit.diagnosis.health.path_results import AgentResults
+from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
+from meshkit.diagnosis.trace.issues import Issue
 from meshkit.probes.outages.outage_records import Records
 from meshkit.report import check_output, status_output
 
@@ -68,3 +70,15 @@ def test_skipped_checks_share_one_hint(healthy):
 
 def test_no_check_is_among_its_own_causes():
     assert list(TopologicalSorter({each.code: each.caused_by for each in CHECKS}).static_order())
+
+
+def test_lossy_link_explains_slow_requests_but_no_failed_check(healthy):
+    path = "aks/shop to eks/shop/web"
+    slow = Issue("requests_slow", "network", "aks", "", "requests are slow", "", "warning", paths=(path,))
+    found = examine(
+        with_consul(healthy, replication=NO_PATH),
+        schedules={"aks": AgentResults({}, Records([create_loss("aks", "eks", 1000.0)]))},
+        exposed=ExposureSummary(issues=(slow,), exposures={path: "shop/web"}),
+    )
+    loss = "scheduled_probes_degraded"
+    assert list_causes(found) == [(REPLICATION, ""), (loss, ""), ("requests_slow", loss)]

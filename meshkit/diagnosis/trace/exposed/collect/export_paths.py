@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import difflib
+import json
+import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -12,7 +14,6 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import find_refusal_hint
-from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedName, ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter
@@ -151,8 +152,9 @@ def find_unexported(context: Context, namespace: str, name: str) -> MeshkitError
         hint = "turn on ServiceExports, and then create one next to the Service: meshkit federate --service-exports"
         return MeshkitError(f"{text}, and the federation has ServiceExports turned off", hint, scope=homes[0])
     export = {"apiVersion": f"{GROUP}/{VERSIONS[-1]}", "kind": "ServiceExport", "metadata": {"name": name}}
-    command = f"{kubectl(context.get_cluster(homes[0]).context, namespace)} apply -f - <<EOF\n{dump_yaml(export)}EOF"
-    return MeshkitError(text, f"export the Service: {command}", scope=homes[0])
+    apply = f"{kubectl(context.get_cluster(homes[0]).context, namespace)} apply -f -"
+    document = shlex.quote(json.dumps(export, separators=(",", ":")))
+    return MeshkitError(text, f"export the Service: echo {document} | {apply}", scope=homes[0])
 
 
 def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:
