@@ -160,3 +160,16 @@ FROM_POD = {"sourceLabels": ["__meta_kubernetes_pod_name"]}
 def test_what_import_leaves_out_is_reported(run, other, code, text):
     result, _ = run([CONFIG, monitor(), other])
     assert (result.code, text in result.err) == (code, True), result.err
+
+
+def test_byte_order_marks_change_nothing(meshkit, tmp_path):
+    marked = create("ConfigMap", data={"blackbox.yaml": f"\ufeff{MODULES}"})
+    (tmp_path / "clean.yaml").write_text(yaml.safe_dump_all([CONFIG, monitor()]))
+    (tmp_path / "joined.yaml").write_text("---\n".join(f"\ufeff{yaml.safe_dump(each)}" for each in (marked, monitor())))
+    clean, joined = (meshkit("probe", "import", str(tmp_path / name)).out for name in ("clean.yaml", "joined.yaml"))
+    assert URL in clean == joined
+
+
+def test_secret_without_base64_is_named(run):
+    result, _ = run([create("Secret", data={"blackbox.yaml": MODULES}), monitor()])
+    assert "data.blackbox.yaml: not imported: expected Base64" in result.err

@@ -165,7 +165,7 @@ def _decode(content: bytes) -> str:
     if found := _FORBIDDEN.search(text):
         problem = f"the line contains a character that YAML does not allow: U+{ord(found[0]):04X}"
         raise YamlError(problem, text.count("\n", 0, found.start()) + 1, "remove the character")
-    return text
+    return text.replace("\n\ufeff", "\n")  # each of several joined files can have a byte order mark
 
 
 def get_line(node: yaml.Node | yaml.Event) -> int:

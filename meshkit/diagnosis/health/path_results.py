@@ -18,7 +18,7 @@ from meshkit.probes.control import scheduled_results
 from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.outages.outage_grouping import find_outages
-from meshkit.probes.outages.outage_records import KINDS, Episode, Kind, Outage, Records
+from meshkit.probes.outages.outage_records import KINDS, Episode, Kind, Outage, Records, get_share
 from meshkit.probes.reasons import INCONCLUSIVE
 from meshkit.probes.sample import Series
 
@@ -181,4 +181,4 @@ def _evaluate(path: Path, layers: Mapping[str, Measurement], lasting: Mapping[st
         return replace(path, reason=worst.reason, median_s=None, loss=1.0)
     if worst.kind == "slow":
         return replace(path, median_s=worst.latency_s, usual_s=worst.usual_s)
-    return replace(path, loss=worst.bad / max(1, worst.sent))
+    return replace(path, loss=get_share([worst]))

@@ -8,6 +8,7 @@ exporter, so the import needs nothing from them.
 from __future__ import annotations
 
 import base64
+import codecs
 import re
 from collections.abc import Callable, Iterator, Sequence
 
@@ -46,13 +47,14 @@ def list_files(root: Section) -> Iterator[Section]:
     for key in ("data", "stringData"):
         for name, value in root[key].list_pairs():
             content = _decode(value) if (kind, key) == ("Secret", "data") else value.get_bytes()
+            content = content.removeprefix(codecs.BOM_UTF8)
             if (b"prober" in content and _MODULES.search(content)) or _JOBS.search(content):
                 yield from value.read_content(name, content)
 
 
 def _decode(value: Section) -> bytes:
     try:
-        return base64.b64decode(value.get_bytes())
+        return base64.b64decode(b"".join(value.get_bytes().split()), validate=True)
     except ValueError:
         value.omit("not imported: expected Base64")
         return b""

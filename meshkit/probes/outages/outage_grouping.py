@@ -12,8 +12,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 
-from meshkit.base.model.thresholds import HEAVY_LOSS
-from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
+from meshkit.probes.evaluation.connection_layers import GATEWAY, LAYERS, NETWORK
+from meshkit.probes.outages.chance_failures import separate_chance
 from meshkit.probes.outages.episode_detection import CALM_S
 from meshkit.probes.outages.outage_records import (
     AFTERMATH_S,
@@ -29,12 +29,6 @@ from meshkit.probes.outages.target_addresses import get_namespace
 
 SPREAD_S = 10.0
 """The time in which one fault reaches all of its paths, with the differences between the clusters' clocks."""
-CHANCE_INTERVALS = 4.5
-"""Loss explains up to five failed probes in a row."""
-CUT_PROBES = 3
-"""A loss of less than 10% doesn't explain this many failed probes of the network."""
-REJECTED = ("refused", "prohibited")
-"""The reasons that no lost packet causes."""
 MAX_INTERVAL_S = 60.0
 """Rarer probes of different paths don't show whether they began to fail together."""
 
@@ -52,6 +46,8 @@ class _Group:
         self.began = first.began
         self.until = first.until
         self.is_lasting = False
+        self.margin_s = CALM_S
+        """The time by which the fault can have begun earlier or ended later."""
         self.episodes: list[Episode] = []
         self.side_episodes: list[Episode] = []
         self.traits: set[object] = set()
@@ -62,6 +58,8 @@ class _Group:
         self.episodes.append(episode)
         self.until = max(self.until, episode.until)
         self.is_lasting |= not episode.ended
+        if episode.is_of_packets and episode.kind == "loss":  # a lossy link has no train after a failed probe
+            self.margin_s = CALM_S + min(2 * episode.precision_s, MAX_INTERVAL_S)
         self.traits.update(_list_traits(episode))
         self._by_place[_get_place(episode)].append(episode)
 
@@ -74,7 +72,7 @@ class _Group:
 
     def surrounds(self, episode: Episode) -> bool:
         """Return whether an episode on one of this group's paths lies within the group's time."""
-        is_within = episode.began >= self.began - CALM_S and episode.until <= self.until + CALM_S
+        is_within = episode.began >= self.began - self.margin_s and episode.until <= self.until + self.margin_s
         return is_within and _get_place(episode) in self._by_place
 
 
@@ -92,15 +90,9 @@ def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
 
 def _group_probes(episodes: Sequence[Episode]) -> list[_Group]:
     losses = _group(each for each in episodes if each.kind == "loss")
-    failures: list[Episode] = []
-    brief: list[Episode] = []
-    found = list(_find_surrounding(losses, [each for each in episodes if each.kind == "down"]))
-    during_loss = [each for each, around in found if around]
-    cuts = [each for each, around in found if any(_is_cut(each, during_loss, loss) for loss in around)]
-    for each, around in found:
-        is_chance = any(_is_part_of_loss(each, loss) for loss in around) and not any(_overlap(each, c) for c in cuts)
-        (brief if is_chance else failures).append(each)
-    critical = _group(failures)
+    found = _find_surrounding(losses, [each for each in episodes if each.kind == "down"])
+    failures, brief = separate_chance([(each, [loss.episodes for loss in around]) for each, around in found])
+    critical = [part for each in _group(failures) for part in _separate_links(each)]
     warnings = _group(_attach(critical, [each for each in episodes if each.kind in ("loss", "slow")]))
     others = _group(_attach([*warnings, *critical], brief))
     unmet = _group(each for each in episodes if each.kind == "unmet")
@@ -113,12 +105,28 @@ def _group(episodes: Iterable[Episode]) -> list[_Group]:
     current: list[_Group] = []
     for episode in episodes:
         current = [group for group in current if group.is_lasting or episode.began <= group.until + CALM_S]
-        if found := next((group for group in reversed(current) if group.accepts(episode)), None):
-            found.add(episode)
+        if found := [group for group in reversed(current) if group.accepts(episode)]:
+            min(found, key=lambda group: group.episodes[0].kind != episode.kind).add(episode)
         else:
             groups.append(_Group(episode))
             current.append(groups[-1])
     return groups
+
+
+def _separate_links(group: _Group) -> list[_Group]:
+    """Split off the links that keep failing only above the group's lowest layer. They have another fault."""
+    links = defaultdict(list)
+    for each in group.episodes:
+        if each.series.probe in LAYERS:
+            links[_get_place(each)].append(each)
+    heights = {place: min(list(LAYERS).index(each.series.probe) for each in own) for place, own in links.items()}
+    lowest = min(heights.values(), default=0)
+    apart = {place for place, own in links.items() if heights[place] > lowest and any(each.bad > 1 for each in own)}
+    if not apart:
+        return [group]
+    kept = _group(each for each in group.episodes if _get_place(each) not in apart)
+    others = _group(each for each in group.episodes if _get_place(each) in apart)
+    return [*kept, *(part for each in others for part in _separate_links(each))]
 
 
 def _attach(groups: Sequence[_Group], episodes: Sequence[Episode]) -> Iterator[Episode]:
@@ -139,12 +147,12 @@ def _can_hide(group: _Group, episode: Episode) -> bool:
 
 def _find_surrounding(groups: Sequence[_Group], episodes: Sequence[Episode]) -> Iterator[tuple[Episode, list[_Group]]]:
     """Yield each episode with the groups that surround it. The episodes are sorted by their start."""
-    later = sorted(groups, key=lambda group: -group.began)
+    later = sorted(groups, key=lambda group: group.margin_s - group.began)
     current: list[_Group] = []
     for episode in episodes:
-        while later and later[-1].began - CALM_S <= episode.began:
+        while later and later[-1].began - later[-1].margin_s <= episode.began:
             current.append(later.pop())
-        current = [group for group in current if episode.began <= group.until + CALM_S]
+        current = [group for group in current if episode.began <= group.until + group.margin_s]
         yield episode, [group for group in current if group.surrounds(episode)]
 
 
@@ -184,37 +192,17 @@ def _is_consequence(episode: Episode, earlier: Episode) -> bool:
         return False
     if episode.kind == "unmet":
         return (series.target, episode.reason) == (before.target, earlier.reason)
+    if (episode.is_of_packets and episode.kind != earlier.kind) or (_is_delay(episode) and not _is_delay(earlier)):
+        return False
     if series.probe in LAYERS and before.probe in LAYERS:
         is_above_gateway = before.probe == GATEWAY and series.probe != NETWORK
         return episode.kind != "down" or is_above_gateway or before.probe in (NETWORK, series.probe)
     return before.probe == NETWORK or (series.target, series.probe) == (before.target, before.probe)
 
 
-def _is_part_of_loss(failure: Episode, loss: _Group) -> bool:
-    """Return whether consecutive failures can be chance, within a period of loss on their path."""
-    is_measured = any(each.is_of_packets for each in loss.episodes)
-    limit_s = CALM_S if is_measured else min(CALM_S, (loss.until - loss.began) / 2)
-    if failure.series.probe not in (GATEWAY, RPC, MESH):  # these need many packets, so they fail more often
-        limit_s = min(limit_s, CHANCE_INTERVALS * failure.precision_s)
-    is_lossy = any(each.series.probe in (NETWORK, GATEWAY) or each.series == failure.series for each in loss.episodes)
-    is_rejected = is_measured and failure.reason in REJECTED
-    return is_lossy and failure.longest_s < limit_s and not is_rejected and not failure.is_of_packets
-
-
-def _is_cut(failure: Episode, others: Sequence[Episode], loss: _Group) -> bool:
-    """Return whether the network has failed so thoroughly that the measured loss can't be the reason."""
-    counts = [each for each in loss.episodes if each.is_of_packets]
-    is_light = sum(each.bad for each in counts) < HEAVY_LOSS * sum(each.sent for each in counts)
-    if failure.series.probe != NETWORK or not is_light:
-        return False
-    own = (each for each in others if each.series.source == failure.series.source and _overlap(each, failure))
-    return failure.bad >= CUT_PROBES or {each.series.probe for each in own} >= LAYERS.keys()
-
-
-def _overlap(one: Episode, other: Episode) -> bool:
-    """Return whether two episodes were in the same place at the same time, as far as their probes can show that."""
-    gap_s = max(one.began, other.began) - min(one.until, other.until)
-    return _get_place(one) == _get_place(other) and gap_s <= one.precision_s
+def _is_delay(episode: Episode) -> bool:
+    """Return whether the kernel has measured slow round trips on a link, which lost packets don't cause."""
+    return episode.kind == "slow" and episode.series.probe in (NETWORK, GATEWAY)
 
 
 def _create_outage(group: _Group, evidence: Sequence[Evidence]) -> Outage:

@@ -91,8 +91,8 @@ class Episode:
     @property
     def subject(self) -> str:
         """The series as text, with the expectation if one is unmet."""
-        if self.namespace:
-            return f"{self.series} {self.namespace}"
+        if self.namespace or self.is_of_packets:
+            return f"{self.series} {self.namespace or 'packets'}"
         return f"{self.series} {self.reason}" if self.kind == "unmet" else str(self.series)
 
     @property
@@ -220,20 +220,23 @@ class Outage:
 
     @cached_property
     def lowest(self) -> Sequence[Episode]:
-        """The episodes on the lowest layer, the longest first. Skip short ones that ended long before the others."""
+        """The episodes on the lowest layer, the longest first. Skip short ones that ended long before the others.
+
+        While some of them last, skip those that have ended.
+        """
         decisive = self._list_decisive()
         until = max(each.until for each in decisive)
         earliest = min(until - AFTERMATH_S, (self.began + until) / 2)
         late = [each for each in decisive if not each.ended or each.ended >= earliest]
         rank = min(map(_rank, late))
-        return sorted((each for each in late if _rank(each) == rank), key=lambda each: each.began - each.until)
+        found = [each for each in late if _rank(each) == rank]
+        return sorted([each for each in found if not each.ended] or found, key=lambda each: each.began - each.until)
 
     def _list_decisive(self) -> Sequence[Episode]:
-        """Return the failures, unless there are none, or only milder symptoms go on."""
-        failures = [each for each in self.episodes if each.kind == "down"]
-        if failures and (self.recovered or not all(each.ended for each in failures)):
-            return failures
-        return [each for each in self.episodes if each.kind != "down"]
+        """Return the episodes of the worst kind. While an outage lasts, only the kinds that go on count."""
+        current = [each for each in self.episodes if not each.ended] or self.episodes
+        kind = min((each.kind for each in current), key=KINDS.index)
+        return [each for each in self.episodes if each.kind == kind]
 
     @property
     def lasting(self) -> Sequence[Episode]:
@@ -315,6 +318,11 @@ def index_by_series(outages: Iterable[Outage]) -> dict[Series, list[Outage]]:
     return found
 
 
+def get_share(episodes: Sequence[Episode]) -> float:
+    """Return the share of the probes, packets or requests of some episodes that were bad."""
+    return sum(each.bad for each in episodes) / max(1, sum(each.sent for each in episodes))
+
+
 def get_layer(episode: Episode) -> str:
     """Return the probed layer. For a probe that the user has named, return the layer at which it failed."""
     probe = episode.series.probe
@@ -337,9 +345,9 @@ def _get_target_layer(episode: Episode) -> str:
     return "application" if reason in WRONG_ANSWERS | INCOMPLETE_ANSWERS | MISSING_LOGINS else NETWORK
 
 
-def _rank(episode: Episode) -> tuple[int, int, bool]:
+def _rank(episode: Episode) -> tuple[int, bool]:
     """Return a sort key. Proxies and trains of packets report more than the probes of the same fault."""
     probe = episode.series.probe
     ordered = (*LAYERS, *FROM_PROXIES)
     height = ordered.index(probe) if probe in ordered else len(ordered) + TARGET_LAYERS.index(get_layer(episode))
-    return height, KINDS.index(episode.kind), not episode.is_of_packets
+    return height, not episode.is_of_packets

@@ -13,13 +13,15 @@ from itertools import product
 
 from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.outages.episode_detection import CALM_S
-from meshkit.probes.outages.outage_records import APPLICATION, KINDS, REQUESTS, Episode, Outage, get_layer
+from meshkit.probes.outages.outage_records import APPLICATION, KINDS, REQUESTS, Episode, Outage, get_layer, get_share
 from meshkit.probes.outages.target_addresses import is_service
 from meshkit.probes.reasons import OK
 
 TOGETHER_S = 2 * CALM_S
 """The time in which the symptoms of one fault begin. Proxies and probes need different times to show it."""
 MAX_TOGETHER_S = 300.0
+MAX_FAILURES_PER_LOSS = 2.0
+"""The largest ratio of the share of failed requests to the loss that explains them. TCP repairs most losses."""
 
 
 def join_symptoms(outages: Sequence[Outage]) -> list[Outage]:
@@ -72,7 +74,7 @@ def _can_cause(link: Outage, episode: Episode) -> bool:
     if link.kind != "loss":
         return link.kind == episode.kind == "slow"
     if episode.is_from_proxies:
-        return episode.kind != "down"
+        return episode.kind != "down" and get_share([episode]) <= MAX_FAILURES_PER_LOSS * get_share(link.lowest)
     is_brief = episode.kind != "down" or episode.longest_s < CALM_S
     return is_brief and (episode.reason == OK or episode.reason.startswith("timeout"))
 

@@ -16,6 +16,7 @@ from meshkit.probes.outages.outage_records import (
     Episode,
     Evidence,
     Outage,
+    get_share,
 )
 from meshkit.probes.reasons import OK, REASONS, format_one_line
 
@@ -152,7 +153,7 @@ def describe_packets(episodes: Sequence[Episode]) -> str:
         return "the link dropped large packets without an ICMP error, and delivered small ones"
     lost = sum(each.bad for each in episodes)
     sent = sum(each.sent for each in episodes)
-    return f"{lost / max(1, sent):.1%} of the packets were lost ({lost:,} of {sent:,})"
+    return f"{get_share(episodes):.1%} of the packets were lost ({lost:,} of {sent:,})"
 
 
 def _describe_failure(outage: Outage, *, has_mesh: bool) -> str:

@@ -78,17 +78,20 @@ class LossTracker:
         if not self._score.value:
             return self._end()
         if is_allowed:
-            self._pending.clear()
+            self._cut_off()
         elif self._score.value == MAX_SCORE or (is_bad and self.episode):
             self._confirm()
         return False
 
     def close(self) -> None:
         """Close the episode as cut off, and forget the evidence."""
+        self._cut_off()
+        self._score = LossScore()
+
+    def _cut_off(self) -> None:
         if self.episode:
             self.episode.cut_off()
         self.episode = None
-        self._score = LossScore()
         self._pending.clear()
 
     def _confirm(self) -> None:

@@ -5,8 +5,8 @@ the bytes are the start of a TLS record that never ends. So the remote kernel ac
 the agent only waits. The local kernel counts the segments that it had to send again, and those that then arrived
 twice (RFC 2883). The difference is the loss in this direction, which a mere delay doesn't raise.
 
-A train is short while its link shows no loss. It then ends with one packet of the full size, which shows whether the
-link silently drops large packets. All of this needs Linux 4.19.
+A train begins with a short part, and one packet of the full size that shows whether the link silently drops large
+packets. It goes on only while the link may be lossy. All of this needs Linux 4.19.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from contextlib import suppress
 from time import monotonic, time
 from typing import Any, NamedTuple
 
+from meshkit.base.model.thresholds import HEAVY_LOSS
 from meshkit.probes.outages.packet_loss import TRAIN_PAUSE_S, LossScore, PacketCount
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport.probe_loop import WAIT_FOR_KEY, Expired, Loop, Steps, Wait
@@ -74,32 +75,39 @@ class Train:
         self._began = time()
         self._first = read_counters(connection)
         self._queued = 0
+        self._before_large: PacketCount | None = None
+        self._passes_large: bool | None = None
 
     def count(self) -> PacketCount:
-        """Return the packets so far."""
+        """Return the packets so far. The repetitions of a large packet that has not arrived are no loss."""
+        if self._before_large and not self._passes_large:
+            return self._before_large._replace(passes_large=self._passes_large)
         now = read_counters(self._connection)
-        resent = now.resent - self._first.resent
-        return PacketCount(self._began, sent=now.data_packets, lost=max(0, resent - now.duplicates))
+        lost = max(0, now.resent - self._first.resent - now.duplicates)
+        return PacketCount(self._began, sent=now.data_packets, lost=lost, passes_large=self._passes_large)
 
     def send(self, packets: int) -> Steps:
-        """Extend the train to a number of packets, and wait for their acknowledgments."""
-        while (delivered := self._read_open().acknowledged - self._first.acknowledged) < packets:
-            while self._queued < min(packets, delivered + IN_FLIGHT):
+        """Send more packets, and wait for their acknowledgments."""
+        end = self._queued + packets
+        while (delivered := self._read_open().acknowledged - self._first.acknowledged) < end:
+            while self._queued < min(end, delivered + IN_FLIGHT):
                 self._queue(RECORD_HEADER[self._queued : self._queued + 1] or b"\0")
             yield self._pause()
         if self.count().lost:
             yield self._pause()  # the report of a duplicate follows the acknowledgment
 
-    def test_large_packet(self) -> Generator[Wait, Any, bool]:
-        """Return True once a large packet has arrived, or False if it keeps vanishing although a later one arrived."""
+    def send_large(self) -> Steps:
+        """Send a large packet. Raise ConnectionError if it keeps vanishing, although a later small one has arrived."""
         before = self._read_open()
+        self._before_large = self.count()
         self._queue(bytes(min(before.mss, LARGE_BYTES)))
         self._queue(b"\0")
         while (now := self._read_open()).acknowledged == before.acknowledged:
             if now.acknowledged_out_of_order and now.resent - before.resent >= LARGE_ATTEMPTS:
-                return False
+                self._passes_large = False
+                raise ConnectionError("the link drops large packets")
             yield self._pause()
-        return True
+        self._passes_large = True
 
     def _queue(self, data: bytes) -> None:
         self._queued += self._connection.send(data, socket.MSG_EOR)  # keeps the kernel from joining packets
@@ -146,11 +154,9 @@ class PacketTrains:
         """Return the result of a train. Its packets also count if it ends early."""
         with suppress(OSError, Expired):
             yield from train.send(SHORT_TRAIN)
-            count = train.count()
-            if count.lost or self._score.value:
-                yield from train.send(LONG_TRAIN)
-            else:
-                with suppress(OSError, Expired):
-                    return count._replace(passes_large=(yield from train.test_large_packet()))
-                return count
+            lost = train.count().lost
+            if lost < HEAVY_LOSS * SHORT_TRAIN:  # otherwise, chance could drop all attempts
+                yield from train.send_large()
+            if lost or self._score.value:
+                yield from train.send(LONG_TRAIN - SHORT_TRAIN)
         return train.count()

@@ -209,7 +209,9 @@ def as_csv(report: ProbeReport) -> str:
     unmet: dict[Series, list[str]] = defaultdict(list)
     for verdict in report.unmet:
         unmet[verdict.summary.series].append(verdict.condition)
-    windows = [*report.windows, *(Summary(series, report.began, 0.0) for series in unmet.keys() - report.summaries)]
+    judged = {each.summary.series for each in report.verdicts}
+    windows = [*report.windows, *(each for each in report.request_windows if each.series in judged)]
+    windows += [Summary(series, report.began, 0.0) for series in unmet.keys() - {each.series for each in windows}]
     for datacenter, why in report.missing.items():
         series = Series(source=datacenter, destination="", service="", probe="")
         windows.append(Summary(series, report.began, 0.0, fault=why))

@@ -19,7 +19,7 @@ from meshkit.mesh.consul.consul_names import SERVER_CERT
 from meshkit.probes.nodes import node_faults
 from meshkit.probes.nodes.node_faults import Fault
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.probes.outages.outage_records import Episode
+from meshkit.probes.outages.outage_records import Episode, get_share
 from meshkit.probes.reasons import REASONS, UNCHECKED
 from meshkit.probes.sample import Series
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period, format_share
@@ -282,7 +282,7 @@ def _describe_warning(last: Measurement, episode: Episode | None) -> str:
     if episode and episode.kind == "slow":
         return f"slow since {clock(episode.began)}, usually {format_duration(episode.usual_s)}"
     if episode:
-        return f"{format_share(episode.bad / max(1, episode.sent))} loss since {clock(episode.began)}"
+        return f"{format_share(get_share([episode]))} loss since {clock(episode.began)}"
     return f"the last probe failed: {REASONS.get(last.reason, last.reason)}" if last.failing else ""
 
 

@@ -108,6 +108,7 @@ def test_all_formats_show_the_budget_of_requests() -> None:
         "eks all Services real requests - 0 of 0 - - 1 h of 1 h",
     ]
     assert "6 of 2,000" in render(report, "html")
+    assert ",real requests,no,1000,6," in render(report, "csv")
     assert 'classname="aks to shop/web: real requests"' in render(report, "junit")
     document = json.loads(render(report, "json"))
     assert {"service": "shop/web", "counted": 2000, "failed": 6, "is_met": False}.items() <= document["slo"][1].items()

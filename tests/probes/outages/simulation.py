@@ -6,6 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from random import Random
 
+from meshkit.base.model.thresholds import HEAVY_LOSS
 from meshkit.probes.engine import get_offset_s
 from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
@@ -171,10 +172,12 @@ class Simulation:
         self._trains_due[series] = began + TRAIN_PAUSE_S
         link = self.link if self.link.began <= began - START < self.link.ended else BadLink(0)
         count = PacketCount(began, SHORT_TRAIN, link.count_lost(SHORT_TRAIN), passes_large=not link.drops_large)
-        if count.lost or self._scores[series].value:
+        if count.lost >= HEAVY_LOSS * SHORT_TRAIN:
+            count = count._replace(passes_large=None)
+        if (count.lost or self._scores[series].value) and not link.drops_large:
             # In 4.5 s with a round trip of 70 ms, TCP delivers about this many packets (Mathis et al., 1997).
             sent = min(LONG_TRAIN, round(64 * 1.2 / math.sqrt(link.loss or 1e-9)))
-            count = PacketCount(began, sent, count.lost + link.count_lost(sent - SHORT_TRAIN))
+            count = count._replace(sent=sent, lost=count.lost + link.count_lost(sent - SHORT_TRAIN))
         self._scores[series].add(count)
         self.packets += count.sent
         self.ledgers[series.source].recorder.add(series, count)

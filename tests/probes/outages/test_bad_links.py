@@ -121,3 +121,41 @@ def test_link_hides_no_fault_that_it_can_not_cause(link, served_by):
     run = run_with_import(link, Fault(100, 300, ("web",), "http_status"), 800, served_by)
     assert "aks → web application down" in run.summary
     assert (len(run.outages), len(run.messages)) == (2, 4)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("loss", [0.08, 0.2])
+def test_timeouts_by_steady_loss_are_no_further_outages(loss, seed):
+    run = Simulation(PAIR, link=BadLink(100, 1000, loss, seed=seed)).run(1200)
+    assert run.summary == [LOSS]
+
+
+@pytest.mark.parametrize(("delay", "loss"), [((300, 1200), (600, 900)), ((600, 900), (300, 1200))])
+def test_delay_and_loss_that_begin_apart_are_two_outages(delay, loss):
+    slow = Fault(*delay, reason="ok", result={"latency_s": 0.3})
+    run = Simulation(PAIR, slow, link=BadLink(*loss, 0.05))
+    assert {each.kind for each in run.run(800).outages if not each.ended} == {"loss", "slow"}
+    assert [each.kind for each in run.run(1150).outages if not each.ended] == ["slow" if delay < loss else "loss"]
+
+
+def test_loss_does_not_hide_dropped_large_packets():
+    assert CUT in Simulation(PAIR, link=BadLink(100, 400, 0.02, drops_large=True)).run(500).summary
+
+
+def test_cut_during_dropped_large_packets_has_its_own_message():
+    run = Simulation(PAIR, Fault(500, 600), link=BadLink(100, drops_large=True)).run(590)
+    assert ["large packets" in each.lines[0] for each in run.messages][1:] == [False]
+
+
+def test_new_expectation_ends_the_warning():
+    run = Simulation(PAIR, link=BadLink(100, loss=0.05)).run(200)
+    run.set_schedule([replace(each, expect=("loss<50%",)) for each in PAIR])
+    assert [each.is_cut_off for each in run.run(900).outages] == [True]
+
+
+def test_different_faults_of_two_links_stay_apart():
+    cuts = [Fault(100, 600, (path,)) for path in ("aks to eks", "eks to aks")]
+    refused = Fault(110, 1500, ("aks to gke", ": rpc"), "refused")
+    run = Simulation(layers("aks", "eks", "gke", every_s=20), *cuts, refused).run(1000)
+    assert run.summary == [CUT, "aks → gke rpc down"]
+    assert run.titles == ["Outage: aks → eks (network)", "Outage: aks → gke (rpc)", "Resolved: aks → eks (network)"]

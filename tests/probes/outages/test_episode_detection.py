@@ -245,3 +245,8 @@ def test_later_failure_does_not_extend_loss(names):
 
     assert (loss.kind, failure.kind) == ("loss", "down")
     assert loss.recovered - START < 206
+
+
+def test_ongoing_outage_names_only_the_targets_that_still_fail():
+    run = Simulation([target("web"), target("cart")], Fault(100, 400, ("web",)), Fault(105, 900, ("cart",)))
+    assert run.run(450).summary == ["aks → cart network down"]

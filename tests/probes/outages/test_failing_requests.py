@@ -13,7 +13,7 @@ from meshkit.cli.probe.probe_output import render
 from meshkit.probes.pod.outages.failing_requests import MAX_RATE, ProxyReader
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.request_windows import create_counts
-from probes.outages.simulation import START, STEP_S, Fault, Simulation, layers, target
+from probes.outages.simulation import START, STEP_S, BadLink, Fault, Simulation, layers, target
 
 PAIR = layers("aks", "eks")
 BOTH = ["Outage: aks → eks/shop/web (requests)", "Resolved: aks → eks/shop/web (requests)"]
@@ -46,8 +46,8 @@ def hide(began, ended, *, is_partly=False):
 class Traffic(Simulation):
     """A simulation in which aks also reads the proxies of namespace shop."""
 
-    def __init__(self, *changes, probes=PAIR, faults=()):
-        super().__init__(probes, *faults)
+    def __init__(self, *changes, probes=PAIR, faults=(), link=None):
+        super().__init__(probes, *faults, link=link)
         self._changes = changes
         self.reader = ProxyReader(lambda: self.now, self._read)
 
@@ -188,3 +188,9 @@ def test_pod_that_differs_from_its_siblings_is_a_warning():
     run = Traffic(fail(20, 200, key="differing_pods", detail="pod web-7 returns status 401")).run(700)
     assert run.titles == [f"{word}: aks → eks/shop/web (application)" for word in ("Warning", "Warning resolved")]
     assert run.lines[0].endswith("application: pod web-7 returns status 401")
+
+
+@pytest.mark.parametrize(("loss", "outages"), [(0.01, 2), (0.12, 1)])
+def test_loss_explains_only_a_similar_share_of_failed_requests(loss, outages):
+    run = Traffic(fail(200, failed=6, is_from_application=False), link=BadLink(100, loss=loss))
+    assert len(run.run(400).outages) == outages

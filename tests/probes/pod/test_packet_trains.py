@@ -55,13 +55,13 @@ def measure(condition):
 
 def test_healthy_link_gets_a_short_train():
     count, _ = measure("tcp dport 1")
-    assert (count["sent"], count["lost"], count["passes_large"]) == (SHORT_TRAIN, 0, True)
+    assert (count["sent"], count["lost"], count["passes_large"]) == (SHORT_TRAIN + 2, 0, True)
 
 
 @pytest.mark.parametrize("every", [20, 70])
 def test_lost_packets_are_counted(every):
     count, dropped = measure(f"{DATA} numgen inc mod {every} == {every - 1}")
-    assert SHORT_TRAIN < count["sent"] <= LONG_TRAIN + 2 * dropped
+    assert SHORT_TRAIN < count["sent"] <= LONG_TRAIN + 2 + 2 * dropped
     assert count["lost"] == pytest.approx(dropped, abs=2)  # the train can end before a repetition or its answer
     assert count["lost"] / count["sent"] == pytest.approx(1 / every, rel=0.25)
 
@@ -74,6 +74,11 @@ def test_lost_acknowledgments_do_not_count_for_this_direction():
 def test_dropped_large_packets_are_no_loss():
     count, _ = measure("ip length > 1300")
     assert (count["lost"], count["passes_large"]) == (0, False)
+
+
+def test_loss_does_not_hide_dropped_large_packets():
+    count, _ = measure(f"ip length > 1300 drop; {DATA} numgen inc mod 50 == 20")
+    assert (count["lost"], count["passes_large"]) == (2, False)
 
 
 def test_link_that_fails_at_the_large_packet_shows_nothing_about_sizes():

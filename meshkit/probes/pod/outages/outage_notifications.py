@@ -33,7 +33,6 @@ from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.outages import outage_texts
 from meshkit.probes.outages.outage_records import KINDS, Episode, Outage
 from meshkit.probes.outages.outage_settings import Webhook
-from meshkit.probes.reasons import OK
 from meshkit.probes.sample import Series
 
 MAX_SLACK_TEXT = 3000
@@ -244,7 +243,6 @@ class Notifier:
 
     def announce(self, outage: Outage, sender: Sender, now: float) -> None:
         """Create the first message for an outage, unless an alert that is as severe covers it."""
-        outage = _put_failures_first(outage)
         if any(alert.is_as_bad_as(outage) and alert.includes(outage) for alert in self.alerts):
             return
         keys = [each.key for each in outage.episodes]
@@ -299,14 +297,6 @@ def is_over(outage: Outage, others: Sequence[Outage], resolve_after_s: float, no
         return False
     down = {each.series for other in others for each in other.episodes if each.kind == "down" and not each.ended}
     return outage.kind == "down" or down.isdisjoint(each.series for each in outage.episodes)
-
-
-def _put_failures_first(outage: Outage) -> Outage:
-    """Return an outage whose text names its failed probes, even if its lowest layer is only slow."""
-    failed = [each for each in outage.episodes if each.kind == "loss" and each.reason != OK]
-    if outage.kind != "slow" or not failed:
-        return outage
-    return replace(outage, episodes=failed, side_episodes=[each for each in outage.all_episodes if each not in failed])
 
 
 def _is_calm(episode: Episode, resolve_after_s: float, now: float) -> bool:
