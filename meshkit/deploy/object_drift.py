@@ -11,11 +11,10 @@ is unfinished or another program has run Helm.
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial, reduce
+from functools import partial
 from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError
@@ -27,68 +26,12 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.protected_objects import KEEP_ANNOTATION
 from meshkit.clusters.session import Session
-from meshkit.deploy import readiness, release_losses, rendered_objects, routed_services
+from meshkit.deploy import field_managers, readiness, release_losses, rendered_objects, routed_services
 from meshkit.deploy.helm_revisions import Site
 from meshkit.deploy.release_outcomes import DRIFTED, NOT_READY, RUNNING, SECRET_DRIFT, ReleaseStatus
 from meshkit.deploy.release_records import Entry
 from meshkit.deploy.release_run import Run
 from meshkit.deploy.rollout import roll_out
-
-EDITORS = ("kubectl", "oc", "k9s", "dashboard", "Mozilla", "node-fetch", "curl")
-"""The field managers of tools for people. Headlamp sends the browser's name, and Lens that of its HTTP library."""
-
-INSTALLERS = ("helm", "meshkit", "before-first-apply")
-
-
-def _get_edited(live: Manifest) -> Manifest | None:
-    """Return the fields that people have set, or None."""
-    return _get_fields(live, lambda manager: _is_among(manager, EDITORS)) or None
-
-
-def is_edited(live: Manifest) -> bool:
-    """Return whether people have set fields of an object."""
-    return _get_edited(live) is not None
-
-
-def list_edits(wanted: Manifest, live: Manifest) -> list[str]:
-    """Return a line for each wanted field that people have given another value. An upgrade undoes these changes."""
-    return list(rendered_objects.compare(wanted, _accept(wanted, live, _get_edited(live))))
-
-
-def _accept_controllers(wanted: Manifest, live: Manifest) -> Manifest:
-    """Return the wanted object with the live values of the fields that controllers have taken over."""
-    fields = _get_fields(live, lambda manager: not _is_among(manager, (*EDITORS, *INSTALLERS)))
-    return dict(_accept(wanted, live, fields))
-
-
-def _find_item(fields: Manifest, item: Manifest) -> Manifest | None:
-    """Return the fields of an item, from those of its list."""
-    keyed = ((json.loads(name[2:]), below) for name, below in fields.items() if name.startswith("k:"))
-    return next((below for key, below in keyed if key.items() <= item.items()), None)
-
-
-def _accept(wanted: Any, live: Any, fields: Manifest | None) -> Any:
-    if fields is None or live is None:
-        return wanted
-    if isinstance(wanted, dict) and isinstance(live, dict):
-        return {name: _accept(value, live.get(name), fields.get(f"f:{name}")) for name, value in wanted.items()}
-    if not fields:
-        return live
-    if not (wanted and (key := rendered_objects.find_key(wanted, live))):
-        return wanted
-    items = {each[key]: each for each in live}
-    return [_accept(each, items.get(each[key]), _find_item(fields, items.get(each[key], {}))) for each in wanted]
-
-
-def _get_fields(live: Manifest, is_chosen: Callable[[str], bool]) -> Manifest:
-    entries = live["metadata"].get("managedFields") or ()
-    chosen = (each.get("fieldsV1") or {} for each in entries if is_chosen(each.get("manager", "")))
-    return reduce(merge_values, chosen, {})
-
-
-def _is_among(manager: str, names: Collection[str]) -> bool:
-    return any(f"{manager}-".startswith(f"{name}-") for name in names)
-
 
 KEPT = re.compile(r"kubectl\.kubernetes\.io/.*|kubernetes\.io/change-cause|status|finalizers")
 TEMPORARY = ("Job", "Pod")
@@ -155,8 +98,8 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
     wanted["metadata"]["namespace"] = ref.namespace if ref else ""
     if not ref or not (live := kube.get(ref)):
         return Drift(ref or Ref("", ""), [f"{title}: deleted"], wanted, is_missing=True)
-    wanted = _accept_controllers(wanted, live)
-    healed = restore(wanted, live, _get_edited(live))
+    wanted = field_managers.accept_controllers(wanted, live)
+    healed = restore(wanted, live, field_managers.get_edited(live))
     if get_value(wanted, "spec.replicas") is None and (replicas := get_value(live, "spec.replicas")) is not None:
         healed = merge_values(
             healed, {"spec": {"replicas": replicas}}
@@ -248,7 +191,7 @@ def _restore_items(wanted: list[Any], live: list[Any], edited: Manifest, key: st
     by_key = {each[key]: each for each in wanted}
     items = []
     for item in live:
-        own = _find_item(edited, item)
+        own = field_managers.find_item(edited, item)
         if item[key] in by_key:
             items.append(restore(by_key.pop(item[key]), item, own))
         elif own is None:

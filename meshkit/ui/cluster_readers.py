@@ -27,7 +27,7 @@ from meshkit.diagnosis.trace.exposed.collect.exposure_survey import examine_expo
 from meshkit.diagnosis.trace.exposed.exposed_findings import ExposureSummary
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import agent_reader, scheduled_results
+from meshkit.probes.control import agent_reader, recorded_outages, scheduled_results
 from meshkit.probes.node_control import collector_reader, node_selection
 from meshkit.probes.nodes import node_report
 from meshkit.probes.nodes.node_report import NodeReport
@@ -190,7 +190,7 @@ class OutageReader:
         """Return the records of the period before ``now``. Without a ready agent, return the stored ones."""
         since = now - self._period_s
         try:
-            recorded = scheduled_results.ask_for_records(self._cluster, self._ask, since)
+            recorded = recorded_outages.ask_for_records(self._cluster, self._ask, since)
         except agent_reader.NoAgentError:
             return Records.join(self._read_all(now))
         if recorded.since <= since or not with_estimates:

@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -9,11 +10,12 @@ import pytest
 from cli import test_deploy, test_trace_exposures
 from cli.conftest import Result, build_parser_once
 from cli.test_support_bundle import read_archive
-from cli.test_verdict import FLOW, create_row, read_page
+from cli.test_verdict import FLOW, WEB_DOWN, create_row, read_page
 from compatibility.surface import find_commands
 from fakes import dns
 from fakes.exports import FakeExports
 from fakes.kubeconfig import write_kubeconfig
+from fakes.outages import create_outages_page
 from fakes.rights import Rights
 from fakes.shop import create_shop
 from meshkit.base import denials
@@ -176,6 +178,7 @@ def add_activity(shop, *, is_broken):
         is_failing = is_broken and name == "eks"
         stored = window(name, reason="refused" if is_failing else "ok")
         page = {"now": 1000.0, "columns": COLUMNS, "rows": [create_row(6 * is_failing)], "windows": [stored]}
+        page |= create_outages_page(*[replace(WEB_DOWN, series=replace(WEB_DOWN.series, source=name))] * is_failing)
         cluster.answer = lambda *_, page=page: (200, json.dumps(page))
         store(world, name, "mesh-probe-results-0", packed(stored))
     if is_broken:

@@ -15,7 +15,7 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import agent_reader, scheduled_results
+from meshkit.probes.control import agent_reader, recorded_outages
 from meshkit.probes.evaluation.connection_layers import LAYERS, NETWORK
 from meshkit.probes.outages import outage_texts
 from meshkit.probes.outages.outage_grouping import find_outages
@@ -105,7 +105,7 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
 
     def read(cluster: Cluster) -> Records:
         ask = partial(agent_reader.read_page, session, cluster)
-        return scheduled_results.ask_for_records(cluster, ask, since=time.time() - PERIOD_S).records
+        return recorded_outages.ask_for_records(cluster, ask, since=time.time() - PERIOD_S).records
 
     lookups = {each.name: partial(agent_reader.read_schedule_map, session, each) for each in clusters}
     config_maps, failed = call_all(lookups, TIMEOUT_S)

@@ -28,6 +28,11 @@ CONSUL_VERSION_LABEL = "meshkit.dev/consul-version"
 """The label of a lab node with the version of its Consul image."""
 
 
+def format_range(address: str) -> str:
+    """Return the range that contains only this address."""
+    return f"{address}/{128 if ':' in address else 32}"
+
+
 def host_port(host: str, port: int) -> str:
     """Join host and port, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -14,7 +14,7 @@ from typing import Any, Literal
 
 from meshkit.base.errors import UnreachableError
 from meshkit.clusters.cluster import Cluster
-from meshkit.probes.control import scheduled_results
+from meshkit.probes.control import recorded_outages
 from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.connection_layers import LAYERS
 from meshkit.probes.outages.outage_grouping import find_outages
@@ -131,7 +131,7 @@ class AgentResults:
 def read_results(cluster: Cluster, ask: Callable[[str], Any], now: float) -> AgentResults:
     """Return an agent's results and recent records. ``ask`` returns one of the agent's pages."""
     results = AgentResults.parse(cluster.name, ask("/recent"), now)
-    recorded = scheduled_results.ask_for_records(cluster, ask, now - RECORDS_S)
+    recorded = recorded_outages.ask_for_records(cluster, ask, now - RECORDS_S)
     if results.count and recorded.since == math.inf:
         hint = "wait for the agent's start, then try again"
         raise UnreachableError("the probe agent has not read its outages yet", hint=hint, scope=cluster.name)

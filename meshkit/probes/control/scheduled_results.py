@@ -11,7 +11,7 @@ import json
 import math
 import shlex
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -27,42 +27,17 @@ from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_config_maps, agent_reader, agent_runs, regions, run_warnings, schedule_release
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
+from meshkit.probes.control.recorded_outages import Recorded, ask_for_records
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.episode_detection import estimate_episodes
 from meshkit.probes.outages.outage_grouping import find_outages
 from meshkit.probes.outages.outage_records import REQUESTS, Episode, Records
 from meshkit.probes.pod import result_store
 from meshkit.probes.pod.outages import outage_storage
-from meshkit.probes.pod.result_store import DAMAGE, read_results
+from meshkit.probes.pod.result_store import read_results
 from meshkit.probes.probe import group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Series
-
-
-@dataclass(frozen=True)
-class Recorded:
-    """An agent's records. Before ``since``, outages show only in its windows. A starting agent has none yet."""
-
-    records: Records = field(default_factory=Records)
-    since: float = math.inf
-    unreadable: Mapping[str, str] = field(default_factory=dict)
-    problems: Sequence[str] = ()
-
-
-def ask_for_records(cluster: Cluster, ask: Callable[[str], Any], since: float) -> Recorded:
-    """Return the records after ``since``. ``ask`` returns one of the agent's pages."""
-    page = ask(f"/outages?since={since:.0f}")
-    try:
-        if "records" not in page:
-            return Recorded()
-        return Recorded(
-            Records.parse(page["records"]),
-            since=float(page["recorded_since"]),
-            unreadable=dict(page["unreadable"]),
-            problems=list(_list_problems(page)),
-        )
-    except DAMAGE as error:
-        raise UnreachableError(agent_reader.UNPARSABLE, scope=cluster.name) from error
 
 
 def read_stored_records(session: AnySession, cluster: Cluster, *, is_running: bool = False) -> Recorded:
@@ -78,18 +53,6 @@ def read_stored_records(session: AnySession, cluster: Cluster, *, is_running: bo
             episode.cut_off()
     unreadable = {name: each.problem for name, each in stored.items() if each.problem}
     return Recorded(found.records, found.recorded_since, unreadable)
-
-
-def _list_problems(page: Mapping[str, Any]) -> Iterator[str]:
-    webhook = page["webhook"]
-    if webhook.get("error"):
-        yield f"notifications fail ({webhook['waiting']} waiting): {webhook['error']}"
-    if page["storage_error"]:
-        yield f"the agent can't store outages: {page['storage_error']}"
-    for namespace, why in page["unread_namespaces"].items():
-        yield f"outages can lack changes in namespace {namespace}: {why}"
-    for namespace, why in page["unread_proxies"].items():
-        yield f"outages and error budgets can lack the requests in namespace {namespace}: {why}"
 
 
 JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"

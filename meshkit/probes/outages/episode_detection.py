@@ -15,16 +15,18 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from meshkit.base.model import thresholds
 from meshkit.base.model.thresholds import MAX_LOSS, MIN_LOST
 from meshkit.probes.evaluation import expect, slo
 from meshkit.probes.evaluation.probe_summary import Summary
 from meshkit.probes.outages.outage_records import Episode, Kind
-from meshkit.probes.probe import Probe
 from meshkit.probes.reasons import INCONCLUSIVE, OK, REFUSALS
 from meshkit.probes.sample import Series
+
+if TYPE_CHECKING:
+    from meshkit.probes.probe import Probe
 
 CALM_S = 30.0
 """A problem that returns within this time continues its episode."""

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from meshkit.probes.probe import ProbeTarget
+if TYPE_CHECKING:
+    from meshkit.probes.probe import ProbeTarget
+
 
 _NAMESPACE = r"([a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?)"
 _SERVICE = re.compile(rf"[^.]+\.{_NAMESPACE}|.+?\.{_NAMESPACE}\.svc(?:\..*)?")

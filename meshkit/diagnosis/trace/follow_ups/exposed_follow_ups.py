@@ -29,7 +29,7 @@ from meshkit.diagnosis.trace.exposed.collect.exposed_tracer import read_pods
 from meshkit.diagnosis.trace.exposed.exposed_diagnosis import diagnose_ports
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, ExposedEvidence, Proxies
 from meshkit.diagnosis.trace.exposed.exposed_findings import find_causes, find_foreign
-from meshkit.diagnosis.trace.follow_ups import cluster_steps
+from meshkit.diagnosis.trace.follow_ups import cluster_steps, network_steps
 from meshkit.diagnosis.trace.follow_ups.follow_up_runner import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.mesh.collect.path_end_reader import read_sockets
 from meshkit.diagnosis.trace.plain.network_policies import Flow, Party
@@ -186,8 +186,8 @@ def _explain_application_policies(subject: Subject) -> Conclusion | None:
     if not addresses:
         return None
     port = int(addresses[0].rpartition(":")[2])
-    otherwise = cluster_steps.create_plugin_fix(subject.kube) if evidence.affected else ""
-    return cluster_steps.explain_policies(subject.kube, subject.proxies, subject.pods, port, otherwise)
+    otherwise = network_steps.create_plugin_fix(subject.kube) if evidence.affected else ""
+    return network_steps.explain_policies(subject.kube, subject.proxies, subject.pods, port, otherwise)
 
 
 def explain_tls(subject: Subject) -> Conclusion | None:
@@ -224,7 +224,7 @@ def _explain_import(subject: Subject) -> Conclusion | None:
     if not cluster_ip or not side.ready:
         return None
     port = path.port.proxy_port
-    denial = cluster_steps.explain_policies(subject.kube, subject.proxies, subject.proxies, port)
+    denial = network_steps.explain_policies(subject.kube, subject.proxies, subject.proxies, port)
     if denial and denial.fix:
         return Conclusion(denial.text, "restore the proxies' NetworkPolicy: meshkit federate")
     service = f"{cluster_ip}:{path.port.port}"
@@ -233,17 +233,17 @@ def _explain_import(subject: Subject) -> Conclusion | None:
     opened = {at for at, result in results.items() if result == CONNECTED or result.startswith(REFUSAL)}
     if failed := [each for each in direct if each not in opened]:
         return Conclusion(
-            f"connections to the proxy at {failed[0]} fail too", cluster_steps.create_plugin_fix(subject.kube)
+            f"connections to the proxy at {failed[0]} fail too", network_steps.create_plugin_fix(subject.kube)
         )
     if service in opened and (subject.evidence.succeeded or subject.evidence.entrance == CONNECTED):
         return Conclusion("the name and the Service's address worked during this trace")
     if service in opened:
         text = "connections to the Service's address succeed, so DNS fails"
-        found = cluster_steps.explain_dns(subject.kube) or Conclusion("")
+        found = network_steps.explain_dns(subject.kube) or Conclusion("")
         fix = REPAIR_ZONE if path.exposure.is_shared else "repair the cluster's DNS"
     else:
         text = "connections to the proxies' pods succeed, so the Service's address fails"
-        found = cluster_steps.explain_kube_proxy(subject.kube) or Conclusion("")
+        found = network_steps.explain_kube_proxy(subject.kube) or Conclusion("")
         fix = "repair kube-proxy or its replacement"
     return Conclusion("; ".join(filter(None, (text, found.text))), found.fix or fix)
 
@@ -256,15 +256,15 @@ def _allow_egress(subject: Subject) -> Conclusion | None:
     labels = namespace_proxies.read_labels(subject.context, path.origin, path.workload)
     client = Party("", {"metadata": {"name": path.workload, "namespace": path.origin.namespace, "labels": labels}})
     selectors = [{"matchLabels": POD_LABELS}]
-    servers = [replace(each, selectors=selectors) for each in cluster_steps.read_parties(subject.kube, subject.proxies)]
+    servers = [replace(each, selectors=selectors) for each in network_steps.read_parties(subject.kube, subject.proxies)]
     flows = [Flow(client, each, path.port.proxy_port) for each in servers]
-    found = cluster_steps.explain_flows(subject.kube, flows)
+    found = network_steps.explain_flows(subject.kube, flows)
     return Conclusion("", found.fix) if found else None
 
 
 def _explain_lookups(subject: Subject) -> Conclusion | None:
     """Return the fix for the cluster's DNS if the proxies can't resolve names. The import's finding has the reason."""
-    found = cluster_steps.explain_dns(subject.kube) if subject.side.has_failed_lookups else None
+    found = network_steps.explain_dns(subject.kube) if subject.side.has_failed_lookups else None
     return Conclusion("the cluster's DNS fails", found.fix) if found and found.fix else None
 
 
@@ -278,7 +278,7 @@ def _explain_consul(subject: Subject) -> Conclusion | None:
             return Conclusion(problem.text, fill_check_placeholders(problem.fix, kube.context, namespace))
     servers = list_pods(kube, namespace, SERVER_SELECTOR)
     unready = cluster_steps.explain_workload(kube, Ref("StatefulSet", SERVERS, namespace), SERVER_SELECTOR)
-    return unready or cluster_steps.explain_policies(kube, subject.proxies, servers, HTTPS_PORT)
+    return unready or network_steps.explain_policies(kube, subject.proxies, servers, HTTPS_PORT)
 
 
 def _compare_callers(subject: Subject) -> Conclusion | None:
@@ -298,7 +298,7 @@ def _compare_callers(subject: Subject) -> Conclusion | None:
 def _explain_departure(subject: Subject) -> Conclusion | None:
     """Evaluate the NetworkPolicies between the calling proxies and their mesh gateway."""
     gateways = subject.evidence.gateway_pods.get(subject.evidence.path.caller.datacenter, ())
-    return cluster_steps.explain_policies(subject.kube, subject.proxies, gateways, GATEWAY_CONTAINER_PORT)
+    return network_steps.explain_policies(subject.kube, subject.proxies, gateways, GATEWAY_CONTAINER_PORT)
 
 
 def _explain_arrival(
@@ -309,7 +309,7 @@ def _explain_arrival(
     there = evidence.path.server.datacenter
     clients = evidence.gateway_pods.get(there, ()) if evidence.path.crosses else subject.proxies
     servers = list_manifests(evidence.destination.pods)
-    return cluster_steps.explain_policies(subject.context.kube[there], clients, servers, MESH_PORT, otherwise)
+    return network_steps.explain_policies(subject.context.kube[there], clients, servers, MESH_PORT, otherwise)
 
 
 def _quote_task(task: str, fix: str, subject: Subject) -> Conclusion | None:
@@ -364,7 +364,7 @@ def _explain_proxies(subject: Subject) -> Conclusion | None:
 
 def _explain_delay(subject: Subject) -> Conclusion | None:
     if subject.finding.hop == "lookup":
-        return cluster_steps.explain_dns(subject.kube)
+        return network_steps.explain_dns(subject.kube)
     return cluster_steps.explain_throttling(subject.kube, subject.pods[: cluster_steps.MAX_EXAMINED_PODS])
 
 

@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.common.consul_catalog import Rule
 from meshkit.diagnosis.trace.common.shared_evidence import list_manifests
 from meshkit.diagnosis.trace.engine.cause import SERVER_LOGS, Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
-from meshkit.diagnosis.trace.follow_ups import cluster_steps, sidecar_pod_steps, sidecar_subject
+from meshkit.diagnosis.trace.follow_ups import cluster_steps, network_steps, sidecar_pod_steps, sidecar_subject
 from meshkit.diagnosis.trace.follow_ups.sidecar_subject import Subject
 from meshkit.diagnosis.trace.mesh import measurement_keys, path_settings, request_progress, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.causes.gateway_causes import list_gateways
@@ -237,7 +237,7 @@ def explain_server_policies(subject: Subject) -> Conclusion | None:
         servers = end.list_servers()
         gateways = list_manifests(side.gateway_pods)
         for clients, targets, port in ((servers, gateways, GATEWAY_CONTAINER_PORT), (gateways, servers, RPC_PORT)):
-            found = cluster_steps.explain_policies(end.kube, clients, targets, port)
+            found = network_steps.explain_policies(end.kube, clients, targets, port)
             if found and found.fix:
                 return found
     return None
@@ -365,7 +365,7 @@ def explain_xds_policies(subject: Subject) -> Conclusion | None:
     servers = subject.list_servers()
     ports = (find_port(pod, name) for pod in servers for name in ("grpc-tls", "grpc"))
     port = next(filter(None, ports), None)
-    return cluster_steps.explain_policies(subject.kube, subject.pods, servers, port) if port else None
+    return network_steps.explain_policies(subject.kube, subject.pods, servers, port) if port else None
 
 
 def explain_xds_log(subject: Subject) -> Conclusion | None:
@@ -388,7 +388,7 @@ def explain_xds_connections(subject: Subject) -> Conclusion | None:
     )
     counters = {name: int(value) for name, value in re.findall(r"local_agent\.(\S+): (\d{1,20})\b", page)}
     if counters.get("membership_total") == 0:
-        found = cluster_steps.explain_dns(subject.kube)
+        found = network_steps.explain_dns(subject.kube)
         unresolved = "the Envoy can't resolve the name of the Consul servers"
         if found and found.fix:
             return Conclusion(f"{unresolved}; {found.text}", found.fix)
@@ -397,7 +397,7 @@ def explain_xds_connections(subject: Subject) -> Conclusion | None:
         text = f"{failed} of the Envoy's connections to Consul have failed since its start"
         is_tls = counters.get("ssl.fail_verify_error") or counters.get("ssl.connection_error")
         fix = "correct the TLS settings in the Envoy's bootstrap configuration"
-        return Conclusion(text, fix if is_tls else cluster_steps.create_plugin_fix(subject.kube))
+        return Conclusion(text, fix if is_tls else network_steps.create_plugin_fix(subject.kube))
     return None
 
 

@@ -15,7 +15,7 @@ from meshkit.diagnosis.trace.common.application_hop import describe_shared
 from meshkit.diagnosis.trace.common.shared_evidence import list_manifests, list_pods
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
-from meshkit.diagnosis.trace.follow_ups import cluster_steps, sidecar_subject
+from meshkit.diagnosis.trace.follow_ups import cluster_steps, network_steps, sidecar_subject
 from meshkit.diagnosis.trace.follow_ups.sidecar_subject import Subject
 from meshkit.diagnosis.trace.mesh import measurement_keys, sidecar_evidence
 from meshkit.diagnosis.trace.mesh.collect.path_end_reader import find_pod
@@ -140,12 +140,12 @@ RESTORE_SERVICE = "restore the Service: meshkit federate"
 
 def explain_dns(subject: Subject) -> Conclusion | None:
     """Return why the cluster's DNS servers don't answer."""
-    return cluster_steps.explain_dns(subject.kube)
+    return network_steps.explain_dns(subject.kube)
 
 
 def explain_kube_proxy(subject: Subject) -> Conclusion | None:
     """Return why the addresses of Services don't work."""
-    return cluster_steps.explain_kube_proxy(subject.kube)
+    return network_steps.explain_kube_proxy(subject.kube)
 
 
 def explain_dropped(subject: Subject) -> Conclusion | None:
@@ -153,16 +153,16 @@ def explain_dropped(subject: Subject) -> Conclusion | None:
     evidence = subject.evidence
     kube = subject.kube
     side = subject.side
-    otherwise = cluster_steps.create_plugin_fix(kube)
+    otherwise = network_steps.create_plugin_fix(kube)
     if subject.finding.hop == "network":
         if not (public := evidence.destination.gateway_address):
             return None
-        flows = [Flow(each, Party(public[0]), public[1]) for each in cluster_steps.read_parties(kube, subject.pods)]
-        return cluster_steps.explain_flows(kube, flows, otherwise)
+        flows = [Flow(each, Party(public[0]), public[1]) for each in network_steps.read_parties(kube, subject.pods)]
+        return network_steps.explain_flows(kube, flows, otherwise)
     if subject.finding.hop == "destination sidecar" and (entry := sidecar_evidence.find_sidecar(side)):
         clients = list_manifests(side.gateway_pods if evidence.route.crosses else [evidence.source.pod])
-        return cluster_steps.explain_policies(kube, clients, subject.pods, entry.port, otherwise)
-    return cluster_steps.explain_policies(
+        return network_steps.explain_policies(kube, clients, subject.pods, entry.port, otherwise)
+    return network_steps.explain_policies(
         kube, list_manifests([side.pod]), subject.pods, GATEWAY_CONTAINER_PORT, otherwise
     )
 
@@ -273,7 +273,7 @@ def explain_forwarding(subject: Subject) -> Conclusion | None:
         return found
     kube = subject.kube
     resolvers = list_pods(kube, cluster_steps.SYSTEM, cluster_steps.DNS_SELECTOR)
-    denial = cluster_steps.explain_policies(kube, resolvers, subject.list_servers(), DNS_PORT)
+    denial = network_steps.explain_policies(kube, resolvers, subject.list_servers(), DNS_PORT)
     if denial and denial.fix:
         return denial
     zone = _explain_zone(subject)

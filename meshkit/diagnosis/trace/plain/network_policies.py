@@ -19,8 +19,9 @@ from typing import Literal
 
 from meshkit.base.kubernetes import NAMESPACE_LABEL, Manifest, get_labels, get_name, is_selected
 from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.base.model.federation import format_range
 from meshkit.diagnosis.trace.common.application_hop import find_port
-from meshkit.diagnosis.trace.plain.plain_arguments import format_range, is_in_range
+from meshkit.diagnosis.trace.plain.plain_arguments import is_in_range
 from meshkit.diagnosis.trace.plain.plain_path import Backend
 
 Direction = Literal["ingress", "egress"]

@@ -93,11 +93,6 @@ class TraceOptions:
             raise UsageError("--connections is out of range", hint=f"use a number up to {MAX_CONNECTIONS}")
 
 
-def format_range(address: str) -> str:
-    """Return the range that contains only this address."""
-    return f"{address}/{128 if ':' in address else 32}"
-
-
 def is_in_range(address: str, cidr: str) -> bool:
     """Return whether a range contains an address. Kubernetes accepts leading zeros, spaces and host bits in ranges."""
     try:

@@ -18,6 +18,7 @@ from statistics import median
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.exposure import PROXY_LABELS, SHARED_NAMESPACE
+from meshkit.base.model.federation import format_range
 from meshkit.base.model.problems import BREAKING, Hop, Problem
 from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
@@ -27,7 +28,6 @@ from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES, tls_causes
 from meshkit.diagnosis.trace.plain.causes.dns_causes import describe_lookup
 from meshkit.diagnosis.trace.plain.causes.plain_network_causes import list_differences
 from meshkit.diagnosis.trace.plain.path_record import MIN_SAMPLES, Variation, summarize, summarize_counts
-from meshkit.diagnosis.trace.plain.plain_arguments import format_range
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, PolicyCheck
 from meshkit.diagnosis.trace.plain.pod.trace_messages import NO_TLS, REFUSED, RESET, TIMEOUT, Attempt

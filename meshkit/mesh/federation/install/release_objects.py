@@ -17,7 +17,7 @@ from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.clusters.protected_objects import ProtectedObjects
-from meshkit.deploy import helm_releases, object_drift
+from meshkit.deploy import field_managers, helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY, KEEPER, PROBE, SERVERS
@@ -59,7 +59,7 @@ def find_hidden_damage(
     for name in sorted(needed - {each["metadata"]["name"] for each in config_maps}):
         yield Change("create", f"ConfigMap {name}", datacenter.name, "missing, so new pods can't start")
     used = [*filter(None, workloads), *(each for each in config_maps if each["metadata"]["name"] in needed)]
-    if any(map(object_drift.is_edited, used)) and (addresses := get_addresses()):
+    if any(map(field_managers.is_edited, used)) and (addresses := get_addresses()):
         yield from (each for each in find_damage(context, datacenter, addresses) if each.action == "update")
 
 
@@ -112,7 +112,7 @@ def _list_edits(wanted: Manifest, live: Manifest) -> list[str]:
         return []
     if "spec" in wanted:
         wanted = merge_values(wanted, {"spec": {"replicas": get_value(live, "spec.replicas")}})
-    return object_drift.list_edits(wanted, live)
+    return field_managers.list_edits(wanted, live)
 
 
 def _is_stopped(item: Manifest) -> bool:

@@ -22,7 +22,7 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from meshkit.services.expose.pod.envoy_lines import GRPC_FAILURES, GRPC_REJECTIONS
-from meshkit.services.expose.pod.failing_pods import get_log_chance
+from meshkit.services.expose.pod.pod_statistics import get_log_chance
 from meshkit.services.expose.pod.status_page import DifferingPod, Outcomes
 
 IDENTIFIER = re.compile(r"/(?!v\d+(?:/|$))[^/\d]*\d[^/]*")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -20,6 +20,7 @@ from meshkit.base.pod.log import RequestError
 from meshkit.services.expose.pod import envoy_control
 from meshkit.services.expose.pod.agent_state import SharedState
 from meshkit.services.expose.pod.envoy_serving import can_avoid_pods
+from meshkit.services.expose.pod.pod_statistics import add_up, get_log_chance
 from meshkit.services.expose.pod.proxy_view import Address, Avoidance
 from meshkit.services.expose.pod.status_page import Outcomes
 
@@ -62,16 +63,6 @@ def _find_counts(stats: Mapping[str, int], key: str, pod: Address) -> Counts:
     return Counts(*(stats.get(prefix + name, 0) for name in ("total", "success", "error", "active")))
 
 
-def _add_up(outcomes: Iterable[Outcomes]) -> Outcomes:
-    """Return the sum of several pods' outcomes."""
-    total = Outcomes(requests=0, failed=0, unanswered=0)
-    for each in outcomes:
-        total["requests"] += each["requests"]
-        total["failed"] += each["failed"]
-        total["unanswered"] += each["unanswered"]
-    return total
-
-
 def _is_worse(pod: Outcomes, siblings: Outcomes) -> bool:
     """Return whether a pod's requests succeed less often than those of its siblings."""
     if not pod["failed"] or siblings["failed"] == siblings["requests"]:
@@ -82,18 +73,6 @@ def _is_worse(pod: Outcomes, siblings: Outcomes) -> bool:
 def _is_clearly_worse(pod: Outcomes, siblings: Outcomes) -> bool:
     """Return whether a pod is worse, and chance can't explain that."""
     return _is_worse(pod, siblings) and get_log_chance(pod, siblings) < math.log(CHANCE)
-
-
-def get_log_chance(pod: Outcomes, siblings: Outcomes) -> float:
-    """Return the logarithm of the probability that equal pods split the failures so (hypergeometric law)."""
-    return _log_ways(pod) + _log_ways(siblings) - _log_ways(_add_up((pod, siblings)))
-
-
-def _log_ways(outcomes: Outcomes) -> float:
-    """Return the logarithm of the number of ways to choose the failed requests."""
-    requests = outcomes["requests"]
-    failed = outcomes["failed"]
-    return math.lgamma(requests + 1) - math.lgamma(failed + 1) - math.lgamma(requests - failed + 1)
 
 
 PERIODS = 30
@@ -168,7 +147,7 @@ class PodComparison:
             return
         still_fails: dict[Address, bool] = {}
         for by_pod in self._list_spans(now):
-            total = _add_up(by_pod.values())
+            total = add_up(by_pod.values())
             for pod, own in by_pod.items():
                 siblings = Outcomes(
                     requests=total["requests"] - own["requests"], failed=total["failed"] - own["failed"], unanswered=0
@@ -181,7 +160,7 @@ class PodComparison:
     def _review(self, pod: Address, now: float) -> None:
         """End a rest if the siblings are no better than the pod was. Then evaluate its trial."""
         rest = self._rests[pod]
-        totals = (_add_up(by_pod.values()) for by_pod in self._list_spans(now))
+        totals = (add_up(by_pod.values()) for by_pod in self._list_spans(now))
         siblings = next((each for each in totals if each["requests"] >= MIN_SIBLING_REQUESTS), None)
         trial_s = now - rest.ends_at
         if trial_s > MAX_TRIAL_S or (siblings and not _is_worse(rest.outcomes, siblings)):

@@ -10,11 +10,11 @@ from meshkit.services.expose.pod.agent_state import Applied, Observations, Share
 from meshkit.services.expose.pod.peer_routing import PeerReport
 from meshkit.services.expose.pod.proxy_agent import Agent
 from meshkit.services.expose.pod.proxy_view import View
-from meshkit.services.expose.pod.status_page import Outcomes, Series
+from meshkit.services.expose.pod.status_page import DifferingPod, Outcomes, Series
 
 READ_ONLY = (Mapping, Sequence, tuple, frozenset, UnionType)
 VALUES = (str, int, float, bool, NoneType, ...)
-JSON = (Any, Outcomes, Series)
+JSON = (Any, DifferingPod, Outcomes, Series)
 WITH_PEER = Applied(View(config={"peers": {"peer": {}}}))
 
 

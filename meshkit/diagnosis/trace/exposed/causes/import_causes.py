@@ -14,12 +14,12 @@ from meshkit.base.config.wording import format_names
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.exposure import PODS_SUFFIX
+from meshkit.base.model.federation import format_range
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.symptom_causes import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.exposed_evidence import CONNECTED, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedPath
-from meshkit.diagnosis.trace.plain.plain_arguments import format_range
 from meshkit.services.exports.pod.export_entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION, RANGES_ANNOTATION
 from meshkit.services.expose import headless_members, isolation_outcomes
 from meshkit.services.expose.planning.exposure_objects import is_own, is_own_service

@@ -15,10 +15,10 @@ from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, 
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import find_refusal_hint
 from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.diagnosis.trace.exposed.exposed_path import ExposedName, ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import export_reader
-from meshkit.services.exports.export_objects import GROUP, VERSIONS
 from meshkit.services.exports.pod.export_documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State
 from meshkit.services.expose import headless_members, proxy_config
 
@@ -151,7 +151,7 @@ def find_unexported(context: Context, namespace: str, name: str) -> MeshkitError
     if not context.federation.service_exports:
         hint = "turn on ServiceExports, and then create one next to the Service: meshkit federate --service-exports"
         return MeshkitError(f"{text}, and the federation has ServiceExports turned off", hint, scope=homes[0])
-    export = {"apiVersion": f"{GROUP}/{VERSIONS[-1]}", "kind": "ServiceExport", "metadata": {"name": name}}
+    export = {"apiVersion": KINDS["ServiceExport"][0], "kind": "ServiceExport", "metadata": {"name": name}}
     apply = f"{kubectl(context.get_cluster(homes[0]).context, namespace)} apply -f -"
     document = shlex.quote(json.dumps(export, separators=(",", ":")))
     return MeshkitError(text, f"export the Service: echo {document} | {apply}", scope=homes[0])

@@ -13,11 +13,12 @@ import re
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value, kubectl
+from meshkit.base.model.federation import format_range
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.path_record import Variation
-from meshkit.diagnosis.trace.plain.plain_arguments import DEFAULT_PORTS, format_range, is_in_range, is_private
+from meshkit.diagnosis.trace.plain.plain_arguments import DEFAULT_PORTS, is_in_range, is_private
 from meshkit.diagnosis.trace.plain.plain_evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.plain_path import Backend, Route
 from meshkit.diagnosis.trace.plain.pod.trace_messages import NO_HOST, NO_ROUTE, REFUSED, TIMEOUT
