@@ -52,7 +52,8 @@ class Sampler:
         }
         self.count += 1
         self.with_outages += bool(after)
-        differing = {name: found for name, found in views.items() if not _is_between(found, self._recent)}
+        readings = [*self._recent, *_list_stages(self._recent)]
+        differing = {name: found for name, found in views.items() if not _is_between(found, readings)}
         failed = [SEVERITIES[each.code] for each in checks if each.code in SEVERITIES and each.verdict != "pass"]
         if not _is_between(failed, [{severity for severity, _ in each} for each in self._recent]):
             differing["check"] = failed
@@ -66,6 +67,15 @@ class Sampler:
 
 def _list_problems(problems):
     return sorted((SEVERITIES[each["code"]], each["subject"]) for each in problems if each["code"] in SEVERITIES)
+
+
+def _list_stages(readings):
+    """Yield what a view can show between the readings: one cluster notices a fault of the link before the other one."""
+    lasting = set.intersection(*map(set, readings))
+    for severity, where in set().union(*readings) - lasting:
+        first, arrow, second = where.partition(" ↔ ")
+        if arrow:
+            yield [*lasting, (severity, f"{first} → {second}"), (severity, f"{second} → {first}")]
 
 
 def _is_between(found, readings):

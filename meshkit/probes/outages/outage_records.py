@@ -301,7 +301,7 @@ class Outage:
         if self.kind != "loss" or not first.noticed or first.is_from_proxies:
             return interval_s
         spacing_s = (self.until - self.began) / max(1, sum(each.bad for each in self.lowest))
-        return max(interval_s, round(LOSS_SPACINGS * spacing_s))
+        return max(2 * interval_s, round(LOSS_SPACINGS * spacing_s))  # a whole train can pass without a loss
 
     @cached_property
     def paths(self) -> Sequence[tuple[str, str]]:
