@@ -34,6 +34,7 @@ __all__ = [
     "Result",
     "Rollout",
     "RuleChange",
+    "SiteState",
     "TrafficReport",
     "UnreachableError",
     "UsageError",
@@ -52,7 +53,7 @@ _MODULES = {
     "base.model.grants": "Grant",
     "services.expose.traffic_flows": "TrafficReport",
     "services.expose.requests.request_listing": "RequestReport",
-    "base.model.federation_state": "Candidate FederationState",
+    "base.model.federation_state": "Candidate FederationState SiteState",
     "probes.bandwidth.bandwidth_report": "BandwidthReport",
     "probes.blackbox.blackbox_import": "ProbeImport",
     "probes.nodes.node_report": "NodeReport",
@@ -69,7 +70,7 @@ if TYPE_CHECKING:
     from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
     from meshkit.base.events import Event
-    from meshkit.base.model.federation_state import Candidate, FederationState
+    from meshkit.base.model.federation_state import Candidate, FederationState, SiteState
     from meshkit.base.model.grants import Grant
     from meshkit.deploy.release_outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.diagnosis.connectivity.connectivity_results import ConnectivityReport

@@ -2,7 +2,7 @@
 
 Exposures and settings are part of the federation's desired state. Each operation first creates a context with the
 new desired state, which changes nothing. It checks that the clusters would admit the proxies, and asks before callers
-lose anything. ``_store`` then plans the change, publishes the desired state, and updates the proxies. It waits only
+lose anything. ``store`` then plans the change, publishes the desired state, and updates the proxies. It waits only
 for the namespaces that the operation concerns, because others may be broken. If a new caller is not isolated,
 it restores the earlier exposures.
 
@@ -21,7 +21,7 @@ from meshkit.api.operation_results import NamespaceProxies, Result
 from meshkit.base.config import proxy_settings, tags
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
-from meshkit.base.model.exposure import NONE, Clause, ExposeRequest, Exposure, Place, ProxySettings
+from meshkit.base.model.exposure import NONE, SITES_NAMESPACE, Clause, ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import cluster_selection, deletion_plans
 from meshkit.clusters.procedures import Step
@@ -32,6 +32,7 @@ from meshkit.services.exports import export_installation, export_reader, export_
 from meshkit.services.expose import (
     caller_admission,
     desired_exposures,
+    exposed_sites,
     exposure_verification,
     hand_backs,
     proxy_admission,
@@ -43,6 +44,7 @@ from meshkit.services.expose import (
 from meshkit.services.expose.caller_admission import OPTIONAL, REQUIRED, Admission, IsolationError
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.observer import observer_installation
+from meshkit.services.sites import junction_installation, junction_status, site_keys, site_verification
 
 
 def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: bool) -> Result:
@@ -52,7 +54,7 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
     def find(selectors: Sequence[str]) -> list[str]:
         return search(tuple(selectors))
 
-    context, new = desired_exposures.add(opened, request, find)
+    context, new = desired_exposures.add(opened, _add_offered_port(opened, request), find)
     if request.take_over and not new.taken_over:
         hint = f"add the namespace that has the Service, as in: --to {new.servers[0]}"
         raise UsageError(f"no caller has a Service {new.hostname} to take over", hint)
@@ -73,8 +75,17 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
         caller.confirm(f"take over Service {new.hostname}?")
     if not dry_run and any("=" in text for text in request.to):
         caller.confirm(f"expose {new}?")
-    result = _store(context, required, admission=REQUIRED, dry_run=dry_run)
-    return result if dry_run else replace(result, answers=exposure_verification.verify(context, [new]))
+    result = store(context, required, admission=REQUIRED, dry_run=dry_run)
+    return result if dry_run else replace(result, answers=site_verification.verify(context, [new]))
+
+
+def _add_offered_port(context: Context, request: ExposeRequest) -> ExposeRequest:
+    """Return a request with the port of its offer, if it is new and has none. Raise UsageError for a missing offer."""
+    sites, offer = exposed_sites.parse_offers(context.federation, request.services)
+    is_known = offer and desired_exposures.search(context.federation, f"{SITES_NAMESPACE}/{request.name or offer}")
+    if not offer or request.ports or is_known:
+        return request
+    return replace(request, ports=[junction_status.read_offered_port(context, sites, offer)])
 
 
 def _describe(caller: Caller, context: Context, old: Exposure, new: Exposure) -> None:
@@ -111,7 +122,7 @@ def verify(context: Context, name: str) -> Result:
     """Send a request from each calling namespace of an exposure (default: all), and test its isolation again."""
     chosen = [desired_exposures.find(context.federation, name)] if name else context.federation.exposures
     errors = proxy_namespaces.explain_absent(chosen, proxy_namespaces.find_absent(context, find_places(chosen)))
-    answers = exposure_verification.verify(context, chosen, all_members=True)
+    answers = site_verification.verify(context, chosen, all_members=True)
     proxy_namespaces.raise_all(errors)
     return Result(context.federation, (), answers=answers)
 
@@ -130,7 +141,7 @@ def set_proxies(opened: Context, texts: Sequence[str], settings: Sequence[str], 
     if dry_run:
         context.observe(Note(f"this would store {', '.join(settings)} for {', '.join(map(str, sorted(places)))}"))
     proxy_admission.check(context, places & {*used, *(each.place for each in context.federation.proxies)})
-    return _store(context, used, dry_run=dry_run)
+    return store(context, used, dry_run=dry_run)
 
 
 def delete(  # noqa: PLR0913 - the options of the command
@@ -149,21 +160,25 @@ def delete(  # noqa: PLR0913 - the options of the command
     guests = _parse_guests(allowed, allowed_ranges)
     old = desired_exposures.search(context.federation, name)
     if old is None:
-        if not _has_pending_changes(context):
+        if not has_pending_changes(context):
             desired_exposures.find(context.federation, name)
-        return _store(context, proxy_installation.list_unused(context), dry_run=dry_run)
+        hubs = {each.site.place for each in context.federation.sites}
+        return store(context, {*proxy_installation.list_unused(context), *hubs}, dry_run=dry_run)
     known = {each.name: each for each in context.federation.exposures}
     find = partial(find_tagged, caller, context)
-    datacenters = [find_datacenter(context, each).name for each in sources]
-    callers = [place for text in to for place in desired_exposures.parse_callers(context, text, old.namespace, find)]
+    serving, clusters = exposed_sites.split_sites(context.federation, sources)
+    calling, places = exposed_sites.split_sites(context.federation, to)
+    sites = [*(Clause("from", each.name) for each in serving), *(Clause("to", each.name) for each in calling)]
+    datacenters = [find_datacenter(context, each).name for each in clusters]
+    callers = [each for text in places for each in desired_exposures.parse_callers(context, text, old.namespace, find)]
     leaving = datacenters if sources or to or guests else old.datacenters
-    new = old.without_places(datacenters=leaving, callers=callers).without(guests)
+    new = old.without_places(datacenters=leaving, callers=callers).without([*guests, *sites])
     known[old.name] = new
-    removed = {*old.servers} - {*new.servers} | {*callers}
+    removed = {*old.servers} - {*new.servers} | {*callers, *(each.place for each in calling)}
     if old.release and (new == old or guests or proxy_namespaces.list_present(context, removed)):
         desired_exposures.require_own(old)  # a deleted namespace no longer contains the release
-    unknown = [each.value for each in guests if each not in old.clauses]
-    if (new == old or unknown) and not _has_pending_changes(context):
+    unknown = [each.value for each in (*guests, *sites) if each not in old.clauses]
+    if (new == old or unknown) and not has_pending_changes(context):
         given = ", ".join(unknown or map(str, (*datacenters, *callers)))
         raise UsageError(f"{given} is not part of the exposure {name}", _suggest_clause(old, callers, unknown))
     smaller = desired_exposures.with_exposures(context, known.values())
@@ -173,7 +188,7 @@ def delete(  # noqa: PLR0913 - the options of the command
     _confirm_deletion(caller, old, new, guests, dry_run=dry_run)
     named = old.callers if guests or not new.sources else ()
     required = proxy_installation.find_required(context, [old], {*named, *removed} if new.sources else named)
-    return _store(smaller, required, dry_run=dry_run)
+    return store(smaller, required, dry_run=dry_run)
 
 
 def _suggest_clause(exposure: Exposure, callers: Sequence[Place], guests: Sequence[str]) -> str:
@@ -217,12 +232,19 @@ def _confirm_deletion(caller: Caller, old: Exposure, new: Exposure, guests: Sequ
 def add_step(
     context: Context, steps: Sequence[Step[Context]], admission: Admission = OPTIONAL
 ) -> Sequence[Step[Context]]:
-    """Return the steps of another operation, followed by those for proxies, ServiceExports and observers."""
+    """Return the steps of another operation, followed by those for sites, proxies, ServiceExports and observers."""
+    own = _add_site_steps(context, _list_proxy_steps(context, admission))
     if context.federation.observer:
-        return (*steps, *_list_proxy_steps(context, admission), observer_installation.STEP)
+        return (*steps, *own, observer_installation.STEP)
     if observer_installation.find_unwanted(context):
         steps = (*steps, observer_installation.REMOVAL)
-    return (*steps, *_list_proxy_steps(context, admission))
+    return (*steps, *own)
+
+
+def _add_site_steps(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
+    if junction_installation.find_unwanted(context):
+        return (junction_installation.STEP, *steps, junction_installation.REMOVAL)
+    return (junction_installation.STEP, *steps) if context.federation.hubs else steps
 
 
 def _list_proxy_steps(context: Context, admission: Admission) -> Sequence[Step[Context]]:
@@ -276,9 +298,12 @@ def _report_undoing(undone: Context, error: IsolationError) -> Iterator[None]:
         error.add_note("ServiceExports stay on; turn them off in all clusters: meshkit federate --no-service-exports")
 
 
-def _has_pending_changes(context: Context) -> bool:
+def has_pending_changes(context: Context) -> bool:
+    """Return whether proxies or junctions differ from the desired state, as after an interrupted run."""
     quiet = replace(context, observe=ignore, skipped={})
-    return any(change.action != "verify" for change in proxy_installation.plan(quiet))
+    return any(
+        change.action != "verify" for change in (*junction_installation.plan(quiet), *proxy_installation.plan(quiet))
+    )
 
 
 def apply(context: Context, changed: Sequence[Exposure], *, admission: Admission = REQUIRED, dry_run: bool) -> Result:
@@ -287,17 +312,29 @@ def apply(context: Context, changed: Sequence[Exposure], *, admission: Admission
     remaining = [each for each in context.federation.exposures if each.name in names]
     required = proxy_installation.find_required(context, changed)
     proxy_admission.check(context, {*required} & {*find_places(remaining)})
-    result = _store(context, required, admission=admission, dry_run=dry_run)
+    result = store(context, required, admission=admission, dry_run=dry_run)
     if not dry_run:
         exposure_verification.examine_new_isolation(context, exposure_verification.select_testable(context, remaining))
     return result
 
 
-def _store(context: Context, required: Collection[Place], *, admission: Admission = OPTIONAL, dry_run: bool) -> Result:
+def store(
+    context: Context,
+    required: Collection[Place],
+    *,
+    admission: Admission = OPTIONAL,
+    dry_run: bool,
+    changes_sites: bool = False,
+) -> Result:
     """Store and apply the desired state. Don't wait for the proxies of other namespaces, which may be broken."""
+
+    def surround(step: Step[Context]) -> Sequence[Step[Context]]:
+        has_sites = changes_sites or any(each.namespace == SITES_NAMESPACE for each in required)
+        return _add_site_steps(context, [step]) if has_sites else [step]
+
     # The plan refuses conflicts before the desired state changes.
     plan = runner.run_dry(
-        context, [replace(proxy_installation.STEP, plan=partial(proxy_installation.plan, required=required))]
+        context, surround(replace(proxy_installation.STEP, plan=partial(proxy_installation.plan, required=required)))
     )
     if dry_run:
         return Result(context.federation, plan)
@@ -305,11 +342,14 @@ def _store(context: Context, required: Collection[Place], *, admission: Admissio
     before = stored.federation if stored else context.federation
     caller_admission.check_new_imports(context, before, admission.exempt)
     act = partial(proxy_installation.act, required=required, admission=admission)
-    step = replace(proxy_installation.STEP, plan=lambda _: plan[0].changes, act=act)
-    with federation_lock.held(context, "expose") as locked:
+    changes = next(each.changes for each in plan if each.name == proxy_installation.TASK)
+    step = replace(proxy_installation.STEP, plan=lambda _: changes, act=act)
+    with federation_lock.held(context, "site remove" if changes_sites else "expose") as locked:
+        if changes_sites:
+            site_keys.store(locked)
         shared_state.publish_everywhere(locked)
         try:
-            return Result(context.federation, runner.run(locked, [step]))
+            return Result(context.federation, runner.run(locked, surround(step)))
         except IsolationError as error:
             _restore(locked, before, required, error)
             raise
@@ -321,7 +361,8 @@ def _restore(locked: Context, before: Federation, changed: Collection[Place], er
     act = partial(proxy_installation.act, required=changed)
     with _report_undoing(context, error):
         shared_state.publish_everywhere(context)
-        runner.run(context, [replace(proxy_installation.STEP, result="restored the earlier exposures", act=act)])
+        step = replace(proxy_installation.STEP, result="restored the earlier exposures", act=act)
+        runner.run(context, [junction_installation.STEP, step] if context.federation.hubs else [step])
 
 
 def find_tagged(

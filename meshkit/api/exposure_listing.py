@@ -83,7 +83,7 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         exposure.service,
         ports={port.port: port.protocol for port in exposure.ports},
         states=_get_states(exposure, paths, members),
-        callers=tuple(str(exposure.get_origin(place)) for place in exposure.callers),
+        callers=exposure.caller_names,
         weights=weights,
         hosts={source.datacenter: source.host for source in exposure.sources if source.host},
         hostname=exposure.hostname,
@@ -107,6 +107,7 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         exported=exposure.is_shared,
         session_affinity=exposure.affinity,
         avoid_failing_pods=not exposure.keeps_failing_pods,
+        offers=exposure.arguments if exposure.offer else (),
     )
 
 

@@ -59,12 +59,12 @@ from meshkit.report import formatting, plan_output
 from meshkit.services.exports import export_installation, export_objects, export_removal
 from meshkit.services.expose import (
     caller_admission,
-    exposure_verification,
     proxy_config,
     proxy_namespaces,
     proxy_objects,
 )
 from meshkit.services.observer import observer_installation, observer_objects
+from meshkit.services.sites import junction_installation, junction_objects, site_verification
 
 
 def read_desired_state(  # noqa: PLR0913 - the options of the command
@@ -138,13 +138,15 @@ def federate(  # noqa: PLR0913 - the options of the command
 
 def _find_deletions(context: Context) -> tuple[list[Deletion], bool]:
     """Return what the update deletes, and whether it turns off ServiceExports."""
-    ending, unwanted_observers, dropped = call_together(
+    ending, unwanted_observers, former_hubs, dropped = call_together(
         partial(export_removal.find_unwanted, context),
         partial(observer_installation.find_unwanted, context),
+        partial(junction_installation.find_unwanted, context),
         partial(release_objects.list_dropped, context),
     )
     deletions = [*dropped, *export_removal.list_deletions(context, ending)]
     deletions += observer_installation.list_deletions(context, unwanted_observers)
+    deletions += junction_installation.list_deletions(context, former_hubs)
     return deletions, bool(ending)
 
 
@@ -155,7 +157,7 @@ def _run_and_verify(
         caller_admission.check_new_imports(context, known)
     tests = AnonymousTests()
     result = _run(context, known, shared, tests)
-    answers = exposure_verification.verify(context, changed)
+    answers = site_verification.verify(context, changed)
     proxy_namespaces.raise_skipped(context)
     tests.report(context)
     return replace(result, answers=answers)
@@ -278,6 +280,8 @@ def _add_proxies(federation: Federation, one: RenderedDatacenter) -> RenderedDat
         shared = [create_namespace(SHARED_NAMESPACE), *export_objects.create_all(federation, one.datacenter)]
     if federation.observer:
         shared += observer_objects.create_all(federation, one.datacenter)
+    if any(dc.name == one.datacenter.name for dc in federation.hubs):
+        shared += junction_objects.create_all(federation, one.datacenter)
     return replace(one, objects=(*one.objects, *shared, *objects))
 
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 
 from meshkit.api import exposing
+from meshkit.base.config.wording import format_names
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Note, ignore
 from meshkit.base.model.changes import Change, StepResult
@@ -32,6 +33,7 @@ from meshkit.services.expose import (
 )
 from meshkit.services.expose.desired_exposures import FindTagged
 from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.sites import desired_sites
 
 STEP = "removes access"
 MAX_KEPT = 5
@@ -62,7 +64,7 @@ def apply(caller: Caller, context: Context, *, has_file: bool) -> Update:
     before = context.federation
     applied: list[str] = []
     if has_file:
-        context, applied = _apply_entries(caller, context)
+        context, applied = _apply_entries(caller, desired_sites.apply_file(context))
     context = desired_exposures.with_exposures(context, served_services.refresh_all_members(context))
     known = {each.name: each for each in before.exposures}
     for each in context.federation.exposures:
@@ -79,7 +81,8 @@ def apply(caller: Caller, context: Context, *, has_file: bool) -> Update:
     extended = tuple(each for each in listed if _is_extended(known.get(each.name), each))
     hand_backs.check(context, before.exposures, override="run meshkit expose delete with --force")
     moves = (*takeover_plans.describe_changes(context, before), *file_weights.describe_changes(context, before))
-    return Update(context, extended, tuple(_list_removals(before, context.federation)), moves)
+    removals = (*desired_sites.list_removals(before, context.federation), *_list_removals(before, context.federation))
+    return Update(context, extended, removals, moves)
 
 
 def create_steps(removals: Sequence[Change]) -> tuple[StepResult, ...]:
@@ -170,10 +173,14 @@ def _apply_to_exposure(
 def _find_changed_namespace(context: Context, request: ExposeRequest, error: UsageError) -> Place | None:
     """Return the namespace whose objects cause an entry's error, if the stored exposure has the same error."""
     for old in context.federation.exposures:
-        services = [f"{place}/{old.service}" for place in old.servers]
-        if old.release or old.hostname != (request.name or old.service) or not {*services} & {*request.services}:
+        services = old.arguments
+        if (
+            old.release
+            or old.hostname != (request.name or old.offer or old.service)
+            or not {*services} & {*request.services}
+        ):
             continue
-        unchanged = ExposeRequest(services, to=[*map(str, old.callers)], name=old.hostname)
+        unchanged = ExposeRequest(services, to=old.caller_names, name=old.hostname)
         try:
             desired_exposures.add(replace(context, observe=ignore), unchanged, lambda _: (), keeps_absent=True)
         except UsageError as repeated:
@@ -187,7 +194,7 @@ def _remove_unlisted(context: Context, unlisted: Collection[Exposure]) -> Contex
 
     def narrow(old: Exposure) -> Exposure:
         new = old.without(old.from_file)
-        return new if new.sources else replace(new, sources=old.sources)
+        return new if new.sources else replace(new, sources=old.sources, serving_sites=old.serving_sites)
 
     kept = (narrow(each) if each in unlisted else each for each in context.federation.exposures)
     return desired_exposures.with_exposures(context, kept)
@@ -209,7 +216,12 @@ def _list_removals(before: Federation, after: Federation) -> Iterator[Change]:
 
 
 def _describe_kept(federation: Federation) -> Iterator[str]:
-    """Yield a note for each of the first exposures that have clauses from commands or releases."""
+    """Yield a note for the sites from commands, and for each of the first exposures with clauses from elsewhere."""
+    if sites := [each.name for each in federation.sites if not each.from_file]:
+        yield f"keeping the sites that mesh.yaml lacks ({format_names(sites, MAX_KEPT)}); list them: meshkit site list"
+    if sites := [each.name for each in federation.sites if not each.key_id]:
+        names = format_names(sites, MAX_KEPT)
+        yield f"these sites have no file yet: {names}; write one: meshkit site add {sites[0]}"
     kept = [each for each in federation.exposures if {*each.clauses} - {*each.from_file}]
     for each in kept[:MAX_KEPT]:
         deletion = f"meshkit expose delete {each.full_name}"

@@ -12,7 +12,7 @@ from meshkit.api.python_arguments import Duration, File, Load, Passphrase, as_by
 from meshkit.base import denials
 from meshkit.base.config.units import parse_duration_option
 from meshkit.base.model.exposure import ExposeRequest, Jwt
-from meshkit.base.model.federation_state import FederationState
+from meshkit.base.model.federation_state import FederationState, SiteState
 from meshkit.mesh.consul.config_entries import Action, Intention
 
 if TYPE_CHECKING:
@@ -95,7 +95,8 @@ class Mesh:
 
         options = parse_options(path=path, headers=headers)
         arguments = parse_arguments(source, destination)
-        arguments.check_federated()
+        if not arguments.may_name_site:
+            arguments.check_federated()
         with self._read(partial=True) as (caller, context):
             return tracers.trace(caller, federated_traces.resolve(context, arguments), options, by_name=by_name)
 
@@ -232,6 +233,33 @@ class Mesh:
                 force=force,
                 dry_run=dry_run,
             )
+
+    def add_site(
+        self, name: str, *, via: str = "", file: File = "", replace: bool = False, dry_run: bool = False
+    ) -> Result:
+        """Add a site that connects to the datacenter ``via``, and write its file (default: ``NAME.site``).
+
+        ``replace`` gives an existing site a new file, and ends the access of the earlier one.
+        """
+        from meshkit.api import sites
+
+        path = Path(file or f"{name}.site")
+        with self._connect_for_exposures() as (caller, context):
+            return sites.add(caller, context, name, via=via, path=path, replaces=replace, dry_run=dry_run)
+
+    def sites(self) -> tuple[SiteState, ...]:
+        """Return the sites with their current states."""
+        from meshkit.services.sites import junction_status
+
+        with self._read() as (_, context):
+            return junction_status.read_states(context)
+
+    def remove_site(self, name: str, *, dry_run: bool = False) -> Result:
+        """Remove a site from the federation and from its exposures, and end its connections."""
+        from meshkit.api import sites
+
+        with self._connect_for_exposures() as (caller, context):
+            return sites.remove(caller, context, name, dry_run=dry_run)
 
     def drain(self, datacenter: str, service: str = "", *, force: bool = False, dry_run: bool = False) -> Result:
         """Send new requests for an exposure (default: all) to other datacenters, and wait for the open ones."""

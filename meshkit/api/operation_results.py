@@ -81,6 +81,8 @@ class ExposedService:
     """Whether a ServiceExport shares the Service."""
     session_affinity: bool = False
     avoid_failing_pods: bool = True
+    offers: tuple[str, ...] = ()
+    """The serving sites as ``SITE/OFFER``. ``states`` then has their hubs."""
 
 
 @dataclass(frozen=True)

@@ -35,6 +35,7 @@ from meshkit.services.exports import export_reader, export_removal
 from meshkit.services.expose import desired_exposures, hand_backs, proxy_installation, proxy_updates
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.observer import observer_installation
+from meshkit.services.sites import junction_installation
 
 SECRETS = "the federation's CA, keys and tokens"
 
@@ -107,6 +108,7 @@ def leave(  # noqa: PLR0913 - the options of the command
     cleared = tuple(dc for dc in leaving.datacenters if dc.name not in skip)
     deletions = _list_deletions(context, cleared)
     changes = [Change("delete", f"datacenter {name} from the federation") for name in leaving.names]
+    changes += [Change("delete", f"site {each.name}") for each in context.federation.sites if each.hub in leaving.names]
     remaining = [dc for dc in context.clusters if dc not in leaving.datacenters]
     if not keep_secrets:
         changes += _plan_secrets(context.limit_to(*remaining), dry_run=dry_run)
@@ -236,7 +238,14 @@ def _plan_services(
 
 
 def note_lost_exposures(context: Context, leaving: Sequence[str]) -> None:
-    """Warn about the Services that only the leaving datacenters serve."""
+    """Warn about the sites of the leaving datacenters, and about the Services that only these serve."""
+    if sites := [each.name for each in context.federation.sites if each.hub in leaving]:
+        context.observe(
+            Note(
+                f"these sites lose their hub, so their files and their parts of exposures end: {', '.join(sites)}. "
+                "To keep one, add it again through another datacenter with meshkit site add"
+            )
+        )
     exports = export_reader.read(context).list_exports(context.federation.zone)
     lost = [each.name for each in list_kept_exposures(context, leaving) if each.callers and not each.sources]
     lost += [each.full_name for each in exports if set(each.datacenters) <= set(leaving)]
@@ -262,6 +271,7 @@ def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list
         *teardown.list_deletions(context, datacenters),
         *export_removal.list_deletions(context, datacenters),
         *observer_installation.list_deletions(context, datacenters),
+        *junction_installation.list_deletions(context, datacenters),
     ]
 
 
@@ -270,6 +280,7 @@ def _remove_proxies(context: Context, dc: Datacenter) -> None:
     observer_installation.remove(context, dc)
     export_removal.remove(context, dc)
     proxy_installation.remove_all(context, dc)
+    junction_installation.remove(context, dc)
 
 
 def find_former_primary(federation: Federation, names: Sequence[str]) -> Place | None:

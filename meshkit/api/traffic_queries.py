@@ -36,6 +36,7 @@ from meshkit.services.expose.requests.request_listing import RequestReport, crea
 from meshkit.services.expose.traffic_flows import Flow, TrafficReport, complete_flows
 from meshkit.services.expose.traffic_meter import Meter, read_sample
 from meshkit.services.observer import team_visibility
+from meshkit.services.sites import junction_status, site_traffic
 
 MIN_WINDOW_S = 1.0
 MAX_WINDOW_S = 3600.0
@@ -89,7 +90,11 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
     selection = select_services(context, service)
     if any(each.callers for each in selection.chosen):
         caller.say(f"counting requests for {format_duration(window_s)}")
+    hubs = site_traffic.list_hubs(selection.chosen)
+    first, first_errors = junction_status.read_all(context, hubs)
     flows, missing = sample_flows(selection, window_s)
+    last, last_errors = junction_status.read_all(context, hubs)
+    missing |= {f"the sites of {hub}": error.text for hub, error in {**first_errors, **last_errors}.items()}
     if not flows:
         denials.require_none((f"the traffic of {place}", reason) for place, reason in missing.items())
     return TrafficReport(
@@ -101,6 +106,7 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         prices=prices.origin,
         unpriced=tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
         differing_pods=_read_differing_pods(selection, flows),
+        sites=tuple(site_traffic.list_flows(selection.chosen, first, last)),
     )
 
 

@@ -43,6 +43,7 @@ GROUPS = {
     "Run applications across clusters": {
         "deploy": "Roll out Helm charts to many clusters, and keep requests away from bad releases.",
         "expose": "Make a Kubernetes Service available in other clusters. Teams can use ServiceExports instead.",
+        "site": "Connect a machine or a cluster that can only dial out, such as one behind NAT.",
         "drain": "Send the requests of exposed Services to other clusters.",
         "undrain": "Let a drained cluster get requests again.",
         "shift": "Split the requests of an exposed Service between clusters.",

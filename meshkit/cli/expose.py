@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from meshkit.api.operation_results import ExposedService, NamespaceProxies, Result
+    from meshkit.services.expose.exposure_verification import Answer
 
 app = App(cls=DefaultGroup)
 Callers = Annotated[
@@ -27,7 +28,7 @@ Callers = Annotated[
         "--to",
         metavar="CLUSTER[/NAMESPACE]",
         help="Namespace that calls the Service (default: the Service's namespace). CLUSTER can also be tags, such as "
-        "env=prod. Repeatable.",
+        "env=prod. The name of a site alone lets that site call. Repeatable.",
         autocompletion=completion.datacenters,
     ),
 ]
@@ -140,7 +141,10 @@ def create(
     ctx: typer.Context,
     services: Annotated[
         list[str],
-        typer.Argument(metavar="CLUSTER/NAMESPACE/SERVICE...", help="Service, once for each cluster that runs it."),
+        typer.Argument(
+            metavar="CLUSTER/NAMESPACE/SERVICE...",
+            help="Service, once for each cluster that runs it. Or SITE/OFFER, once for each site.",
+        ),
     ],
     *,
     options: ExposeOptions,
@@ -168,6 +172,8 @@ def create(
       meshkit expose eks/shop/db gke/shop/db --to aks --survive-outage 10s
       meshkit expose eks/ml/model gke/ml/model --to aks --protocol http --overflow-on 429 --overflow-on 503
       meshkit expose eks/shop/backend --to aks --proxy-setting cpuLimit=1
+      meshkit expose eks/shop/api --to warehouse
+      meshkit expose warehouse/printer --to eks/shop
     """
     given = asdict(options)
     mistakes.check_empty_values(ctx, given)
@@ -180,10 +186,16 @@ def create(
 
 def _format_answers(result: Result) -> str:
     return "\n".join(
-        f"pods in {each.caller} can call {each.name}:{each.port} "
+        f"{_describe_access(each)} "
         f"({f'HTTP {each.status}' if each.status else 'connected'} after {formatting.format_duration(each.seconds)})"
         for each in result.answers
     )
+
+
+def _describe_access(answer: Answer) -> str:
+    if answer.address:
+        return f"site {answer.caller} can call {answer.name}:{answer.port} at {answer.address}"
+    return f"pods in {answer.caller} can call {answer.name}:{answer.port}"
 
 
 @app.command(name="list")
@@ -215,7 +227,9 @@ def _create_row(exposed: ExposedService, *, is_ambiguous: bool) -> tuple[str, ..
     weights = " ".join(f"{name}={weight}" for name, weight in exposed.weights.items())
     return (
         f"{exposed.namespace}/{exposed.hostname}" if is_ambiguous else exposed.hostname,
-        hosts or f"{exposed.namespace}/{exposed.service}{' (export)' if exposed.exported else ''}",
+        hosts
+        or ", ".join(exposed.offers)
+        or f"{exposed.namespace}/{exposed.service}{' (export)' if exposed.exported else ''}",
         ", ".join(f"{port}/{protocol}" for port, protocol in exposed.ports.items()),
         ", ".join(f"{name} ({state})" for name, state in exposed.states.items()),
         ", ".join(exposed.callers),
@@ -264,7 +278,8 @@ def verify(
     if output == "json":
         console.print_json({"federation": result.federation, "answers": [asdict(each) for each in result.answers]})
     else:
-        typer.echo(_format_answers(result) or "no Service is exposed")
+        silence = "no caller was tested" if result.desired.exposures else "no Service is exposed"
+        typer.echo(_format_answers(result) or silence)
 
 
 @app.command()
@@ -344,7 +359,7 @@ def delete(
         typer.Option(
             "--from",
             metavar="CLUSTER",
-            help="Serving cluster to remove. Repeatable.",
+            help="Serving cluster or site to remove. Repeatable.",
             autocompletion=completion.datacenters,
         ),
     ] = None,
@@ -406,5 +421,5 @@ def print_result(result: Result, execution: ExecutionOptions, text: str) -> None
                 "answers": [asdict(each) for each in result.answers],
             }
         )
-    else:
+    elif text:
         typer.echo(text)

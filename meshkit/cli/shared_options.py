@@ -61,7 +61,10 @@ SkipUnreachable = Annotated[
     bool, typer.Option("--skip-unreachable", help="Continue without unreachable clusters, which stay as they are.")
 ]
 Source = Annotated[
-    str, typer.Argument(metavar="SOURCE", help="Caller as CLUSTER/NAMESPACE, a service with a sidecar, or '*' for all.")
+    str,
+    typer.Argument(
+        metavar="SOURCE", help="Caller as CLUSTER/NAMESPACE, a site, a service with a sidecar, or '*' for all."
+    ),
 ]
 Destination = Annotated[
     str,

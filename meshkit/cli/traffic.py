@@ -131,6 +131,9 @@ def _print_traffic(found: TrafficReport, service: str, prices: Sequence[str], ou
         console.say(f"no proxy imports {service}, so there is no traffic to count")
     elif not found.missing:
         console.say("no Service is exposed; to expose one, read: meshkit expose --help")
+    if found.sites and output != "json":
+        console.print_text("\nbetween sites and their hubs, which the cost doesn't include:")
+        console.print_table(*traffic_output.sites_as_table(found, total=total))
     for place, reason in found.missing.items():
         console.say(f"{place}: the traffic from this namespace is not fully counted: {reason}")
 

@@ -24,6 +24,7 @@ from meshkit.base.model.federation_state import (
 )
 from meshkit.base.process import invocation
 from meshkit.mesh.consul.consul_names import SERVER_CERT
+from meshkit.report import site_output
 from meshkit.report.formatting import NOTHING, Table, count, format_time
 
 COLUMNS = (
@@ -45,6 +46,8 @@ MAX_CONSEQUENCES = 5
 
 MAX_LINKS = 20
 """Maximum number of links that the table lists completely. With more links, the table lists only broken links."""
+
+MAX_SITES = 20
 
 MAX_PROGRAMS = 4
 """Maximum number of programs that a datacenter's line names. JSON lists all of them."""
@@ -69,6 +72,7 @@ def as_json(seen: FederationState) -> dict[str, Any]:
             }
             for link in seen.links
         ],
+        "sites": list(map(site_output.as_json, seen.sites)),
         "unfinished_rotations": list(seen.unfinished_rotations),
         "old_root_until": format_time(seen.old_root_until.timestamp()) if seen.old_root_until else None,
         "deadline": deadline_as_json(seen.deadline),
@@ -98,6 +102,8 @@ def as_tables(seen: FederationState) -> Iterator[Table]:
     if shown:
         rows = [(link.source, link.target, _describe_link(link), link.reason) for link in shown]
         yield ("from", "to", "link", "reason"), rows
+    if 0 < len(seen.sites) <= MAX_SITES:
+        yield site_output.as_table(seen.sites)
 
 
 def _describe_link(link: LinkState) -> str:
@@ -119,6 +125,9 @@ def remarks(seen: FederationState) -> Iterator[str]:
         yield f"! Consul's sidecars accept a revoked root CA until {seen.old_root_until:%Y-%m-%d %H:%M} UTC"
     if len(seen.links) > MAX_LINKS:
         yield f"{sum(link.healthy for link in seen.links):,} of {len(seen.links):,} links are healthy"
+    if len(seen.sites) > MAX_SITES:
+        online = sum(each.state == "online" for each in seen.sites)
+        yield f"{online} of {len(seen.sites)} sites are online; to list them, run: meshkit site list"
     subject = f"federation {seen.federation} is" if seen.federation else "the clusters are"
     yield f"examined {seen.examined}"
     yield f"{subject} {_get_verdict(seen)}"

@@ -54,6 +54,18 @@ def totals_as_table(report: TrafficReport) -> Table:
     return ("service", "from", "to", "period", "requests", "errors", "sent", "received", "cost"), rows
 
 
+def sites_as_table(report: TrafficReport, *, total: bool) -> Table:
+    """Return a row for each site and port, with the rates or with what the running junctions have counted."""
+    rows = []
+    for flow in report.sites:
+        counts = flow.total if total else flow.window
+        sizes = map(_format_size, (counts.sent_bytes, counts.received_bytes))
+        rates = map(format_throughput, (flow.sent_bytes_per_second, flow.received_bytes_per_second))
+        numbers = (f"{counts.requests:,}", f"{counts.errors:,}", *(sizes if total else rates))
+        rows.append((f"{flow.service}:{flow.port}", flow.source, flow.destination, flow.state, *numbers))
+    return ("service", "from", "to", "site", "connections", "errors", "sent", "received"), rows
+
+
 def _format_periods(periods_s: Sequence[float]) -> str:
     return (
         " to ".join(dict.fromkeys(format_period(choose(periods_s)) for choose in (min, max))) if periods_s else NOTHING
@@ -116,6 +128,7 @@ def as_json(report: TrafficReport) -> dict[str, Any]:
         "prices": report.prices,
         "unpriced": list(report.unpriced),
         "differing_pods": list(report.differing_pods),
+        "sites": list(map(flow_as_json, report.sites)),
         "missing": dict(report.missing),
     }
 

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 from itertools import product
 
-from meshkit.api.traces import recent_outages
+from meshkit.api.traces import recent_outages, site_paths
 from meshkit.api.traces.trace_paths import ExposurePath, SidecarPath
 from meshkit.base import denials
 from meshkit.base.config.wording import find_closest
@@ -64,6 +64,9 @@ def is_carried(caller: Caller, federation: Federation, state: State, arguments: 
 
 def resolve(context: Context, arguments: Arguments) -> SidecarPath | ExposurePath:
     """Return the path that the arguments name in a federation, or raise UsageError."""
+    if paths := site_paths.find(context, arguments):
+        return ExposurePath(context, paths)
+    arguments.check_federated()
     if arguments.has_kubernetes_form or exposed_ports.is_import(context, arguments.get_services()):
         return ExposurePath(context, exposed_ports.find_paths(context, *arguments.get_exposed()))
     ends = arguments.get_services()
@@ -284,7 +287,7 @@ def _create_admission(path: ExposedPath, namespace: str) -> str:
     exposure = path.exposure
     if exposure.is_shared or exposure.release or namespace in (path.caller.namespace, *exposure.allowed):
         return ""
-    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
+    services = " ".join(exposure.arguments)
     command = f"meshkit expose create {services} --as {exposure.hostname} --allow-namespace {namespace}"
     return invocation.complete_hint(f"admit namespace {namespace}: {command}")
 

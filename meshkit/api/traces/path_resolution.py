@@ -46,12 +46,13 @@ def resolve(
 ) -> Iterator[TracePath]:
     """Yield a path through a federation if the arguments name its services or exposures, and else a plain path."""
     arguments = arguments.place_export()
-    if arguments.has_address or is_short(arguments, choice):
+    has_site = _has_site(arguments, choice)
+    if not has_site and (arguments.has_address or is_short(arguments, choice)):
         yield resolve_plain(arguments, choice.contexts, choice.namespace)
         return
-    if not arguments.has_workload:
+    if not has_site and not arguments.has_workload:
         arguments.check_federated()
-    if not (found := _find_federation(caller, choice, arguments)):
+    if not (found := _require_federation(caller, choice) if has_site else _find_federation(caller, choice, arguments)):
         yield resolve_plain(arguments, choice.contexts)
         return
 
@@ -59,7 +60,11 @@ def resolve(
     from meshkit.services.observer import team_visibility
 
     federation, state = found
-    if arguments.has_workload and not federated_traces.is_carried(caller, federation, state, arguments):
+    if (
+        arguments.has_workload
+        and not has_site
+        and not federated_traces.is_carried(caller, federation, state, arguments)
+    ):
         invocation.get().federation = ""
         yield resolve_plain(_replace_datacenters(federation, arguments), choice.contexts)
         return
@@ -226,12 +231,26 @@ def _check_prefix(short: ShortName, context: str, namespace: str) -> None:
 
 def _is_datacenter(name: str) -> bool:
     """Return whether a federation on this machine has a datacenter with this name."""
-    for federation in state_directory.known():
+    return any(dc.name == name for federation in _list_federations() for dc in federation.datacenters)
+
+
+def _has_site(arguments: Arguments, choice: FederationChoice) -> bool:
+    """Return whether an argument names a site. On a machine without the state, only ``--federation`` shows that."""
+    if arguments.may_name_site and choice.name:
+        return True
+    names = [arguments.source.text] if arguments.may_name_site else []
+    if arguments.destination.slashes == 1 and _is_datacenter(arguments.source.prefix):
+        names.append(arguments.destination.prefix)
+    return any(federation.find_site(name) for name in names for federation in _list_federations())
+
+
+def _list_federations() -> Iterator[Federation]:
+    for name in state_directory.known():
+        identity = None
         with suppress(MeshkitError):  # the damaged state of a federation must not prevent other traces
-            identity = State(federation).identity()
-            if identity and any(dc.name == name for dc in identity.federation.datacenters):
-                return True
-    return False
+            identity = State(name).identity()
+        if identity:
+            yield identity.federation
 
 
 def is_context(word: str) -> bool:

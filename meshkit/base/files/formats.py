@@ -72,4 +72,7 @@ PROXIES = Format("proxies", 1)
 EXPORTS = Format("exports", 1)
 """The ConfigMap meshkit-peers, and the documents that the controllers of ServiceExports exchange."""
 
+SITE = Format("site", 1)
+"""The file with which a site connects."""
+
 LAB = Format("lab", 2)

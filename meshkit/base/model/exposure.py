@@ -6,6 +6,9 @@ headless Service is an exposure of its own.
 
 A ``SharedExposure`` comes from ServiceExports instead of the desired state. All of these share one set of proxies in
 each cluster, which a controller configures. The controllers read from each other through shared exposures too.
+
+A ``Site`` can only dial out. One namespace in its hub calls and serves for it, so an exposure names both.
+
 The controller's pod contains this module, so it imports only the standard library.
 """
 
@@ -44,6 +47,9 @@ OPTIONAL_KEYS = (
     "keeps_failing_pods",
     "from_file",
     "taken_over",
+    "calling_sites",
+    "serving_sites",
+    "offer",
 )
 """Keys of an exposure that earlier releases refuse. They are stored only if they are set."""
 
@@ -57,6 +63,38 @@ class Place:
 
     def __str__(self) -> str:
         return f"{self.datacenter}/{self.namespace}"
+
+
+SITES_NAMESPACE = "meshkit-sites"
+
+
+@dataclass(frozen=True, order=True)
+class Site:
+    """A machine or a cluster that connects to the datacenter ``hub``."""
+
+    name: str
+    hub: str
+
+    @property
+    def place(self) -> Place:
+        """Return the namespace whose proxies call and serve for all sites of the hub."""
+        return Place(self.hub, SITES_NAMESPACE)
+
+
+@dataclass(frozen=True)
+class SiteEntry:
+    """A site in the desired state. ``key_id`` names the certificates of its file, and is empty until it has one."""
+
+    name: str
+    hub: str
+    key_id: str = ""
+    from_file: bool = False
+    """Whether mesh.yaml has named the site. A later file without the site removes it."""
+
+    @property
+    def site(self) -> Site:
+        """Return the site as exposures name it."""
+        return Site(self.name, self.hub)
 
 
 @dataclass(frozen=True)
@@ -155,6 +193,11 @@ class Exposure:
     """The clauses that came from mesh.yaml. A later file removes those that it no longer has."""
     taken_over: tuple[Place, ...] = ()
     """The callers whose own Service with this name selects the proxies, instead of an imported one."""
+    calling_sites: tuple[Site, ...] = ()
+    serving_sites: tuple[Site, ...] = ()
+    """The sites behind the callers and the sources in ``SITES_NAMESPACE``. A hub prefers its first serving site."""
+    offer: str = ""
+    """The name under which the serving sites offer their application. ``service`` then leads to their junction."""
 
     is_shared: ClassVar[bool] = False
     """Whether the exposure uses the clusters' shared proxies, which a controller configures."""
@@ -171,6 +214,8 @@ class Exposure:
         )
         values["from_file"] = tuple(Clause(**each) for each in entry.get("from_file", ()))
         values["taken_over"] = tuple(Place(**each) for each in entry.get("taken_over", ()))
+        for key in ("calling_sites", "serving_sites"):
+            values[key] = tuple(Site(**each) for each in entry.get(key, ()))
         return cls(**{**entry, **values, "jwt": jwt})
 
     def to_json(self) -> dict[str, Any]:
@@ -245,14 +290,39 @@ class Exposure:
     @property
     def target(self) -> str:
         """Return the application's Service as ``NAMESPACE/NAME``. A denial applies to all exposures of that Service."""
-        return f"{self.namespace}/{self.hostname if self.release else self.service}"
+        return f"{self.namespace}/{self.hostname if self.release or self.offer else self.service}"
+
+    @property
+    def server_names(self) -> tuple[str, ...]:
+        """Return the serving sites, or else the serving datacenters."""
+        return tuple(each.name for each in self.serving_sites) or self.datacenters
+
+    @property
+    def caller_names(self) -> tuple[str, ...]:
+        """Return the calling namespaces, and the calling sites instead of their hubs' namespaces."""
+        namespaces = (str(self.get_origin(each)) for each in self.callers if not self.list_calling_sites(each))
+        return *namespaces, *(each.name for each in self.calling_sites)
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """Return the arguments with which ``meshkit expose`` names the application."""
+        offers = tuple(f"{each.name}/{self.offer}" for each in self.serving_sites)
+        return offers or tuple(f"{place}/{self.service}" for place in self.servers)
+
+    def list_calling_sites(self, place: Place) -> list[str]:
+        """Return the sites that call through a namespace."""
+        return [each.name for each in self.calling_sites if each.place == place]
+
+    def list_serving_sites(self, place: Place) -> list[str]:
+        """Return the sites that serve through a namespace."""
+        return [each.name for each in self.serving_sites if each.place == place]
 
     @property
     def clauses(self) -> tuple[Clause, ...]:
         """Return the parts that users can remove one by one."""
         return (
-            *(Clause("from", name) for name in self.datacenters),
-            *(Clause("to", str(place)) for place in self.callers),
+            *(Clause("from", name) for name in self.server_names),
+            *(Clause("to", name) for name in self.caller_names),
             *(Clause("allow-namespace", name) for name in self.allowed),
             *(Clause("allow-range", cidr) for cidr in self.allowed_ranges),
         )
@@ -262,8 +332,13 @@ class Exposure:
         taken_over = tuple(each for each in self.taken_over if Clause("to", str(each)) not in clauses)
         if self.taken_over and not taken_over:
             clauses = {*clauses, Clause("allow-namespace", EVERYONE)}
+        calling, unused_callers = _remove_sites(self.calling_sites, clauses, "to")
+        serving, unused_sources = _remove_sites(self.serving_sites, clauses, "from")
+        clauses = {*clauses, *unused_callers, *unused_sources}
         return replace(
             self,
+            calling_sites=calling,
+            serving_sites=serving,
             sources=tuple(each for each in self.sources if Clause("from", each.datacenter) not in clauses),
             callers=tuple(each for each in self.callers if Clause("to", str(each)) not in clauses),
             allowed=tuple(each for each in self.allowed if Clause("allow-namespace", each) not in clauses),
@@ -280,7 +355,13 @@ class Exposure:
 
     def list_guests(self, place: Place) -> tuple[str, ...]:
         """Return the further namespaces that a caller's proxies admit, which can include ``EVERYONE``."""
+        if self.list_calling_sites(place):
+            return ()
         return tuple(each for each in self.allowed if each != EVERYONE or self.is_routed(place))
+
+    def list_ranges(self, place: Place) -> tuple[str, ...]:
+        """Return the CIDRs that a caller's proxies admit. A site must not give anything else access in its hub."""
+        return () if self.list_calling_sites(place) else self.allowed_ranges
 
     def get_origin(self, caller: Place) -> Place:
         """Return the namespace whose pods call through a caller's proxies."""
@@ -303,7 +384,16 @@ class Exposure:
         return f"{self.traffic_name.replace('.', '_')}.{port.port}"
 
     def __str__(self) -> str:
-        return f"{self.hostname} from {' and '.join(self.datacenters)} to {' and '.join(map(str, self.callers))}"
+        return f"{self.hostname} from {' and '.join(self.server_names)} to {' and '.join(self.caller_names)}"
+
+
+def _remove_sites(
+    sites: Sequence[Site], clauses: Collection[Clause], option: Literal["from", "to"]
+) -> tuple[tuple[Site, ...], set[Clause]]:
+    """Return the sites that no clause names by themselves or by their hub, and the clauses of hubs that keep none."""
+    hubs = {each: Clause(option, each.hub if option == "from" else str(each.place)) for each in sites}
+    kept = tuple(each for each in sites if Clause(option, each.name) not in clauses and hubs[each] not in clauses)
+    return kept, {*hubs.values()} - {hubs[each] for each in kept}
 
 
 def split_all(exposures: Iterable[Exposure]) -> list[Exposure]:

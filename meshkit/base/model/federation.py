@@ -15,6 +15,8 @@ from meshkit.base.model.exposure import (
     Place,
     ProxySettings,
     SharedExposure,
+    Site,
+    SiteEntry,
     expose_controllers,
     list_shared_places,
 )
@@ -160,6 +162,9 @@ class Federation:
     proxies: tuple[ProxySettings, ...] = ()
     proxy_entries: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
     """The ``KEY=VALUE`` settings by ``CLUSTER/NAMESPACE`` that this run takes from a mesh.yaml. Not saved."""
+    sites: tuple[SiteEntry, ...] = ()
+    site_entries: tuple[Site, ...] = field(default=(), compare=False)
+    """The sites that this run takes from a mesh.yaml. Not saved."""
     service_exports: bool | None = None
     """Whether controllers follow the clusters' ServiceExports. Only a request to turn them off has False."""
     export_zone: str = ""
@@ -200,6 +205,7 @@ class Federation:
             self,
             exposures=newer.exposures,
             proxies=newer.proxies,
+            sites=newer.sites,
             service_exports=newer.service_exports,
             export_zone=newer.export_zone,
             observer=newer.observer,
@@ -213,6 +219,15 @@ class Federation:
     def is_shared(self, place: Place) -> bool:
         """Return whether a namespace has a cluster's shared proxies."""
         return bool(self.service_exports) and place.namespace == SHARED_NAMESPACE
+
+    def find_site(self, name: str) -> SiteEntry | None:
+        """Return the site with this name, if there is one."""
+        return next((each for each in self.sites if each.name == name), None)
+
+    @property
+    def hubs(self) -> tuple[Datacenter, ...]:
+        """Return the datacenters that have sites."""
+        return tuple(dc for dc in self.datacenters if any(each.hub == dc.name for each in self.sites))
 
     def get_proxy_settings(self, place: Place) -> ProxySettings:
         """Return the user's settings for the proxies of a namespace."""

@@ -365,6 +365,25 @@ class ListedProblem:
 
 
 @dataclass(frozen=True)
+class SiteState:
+    """A site as its hub sees it. ``state`` is ``online``, ``offline``, ``no file`` or ``unknown``."""
+
+    name: str
+    hub: str
+    state: str
+    since: float | None = None
+    """The Unix time since which the site has had this state, if that is known."""
+    version: str = ""
+    """The version of meshkit on the site."""
+    imports: Mapping[str, str] = field(default_factory=dict)
+    """The address on the site for each ``NAME:PORT`` that it may call. It is empty until the site listens."""
+    offers: Mapping[str, str] = field(default_factory=dict)
+    """``ready``, ``not exposed``, ``not offered`` or a failure, for each offer that the site or an exposure names."""
+    error: str = ""
+    """Why the state is unknown."""
+
+
+@dataclass(frozen=True)
 class FederationState:
     """The current state of a federation, or of plain clusters if ``federation`` is empty. ``seen_at`` is in UTC."""
 
@@ -387,6 +406,7 @@ class FederationState:
     """The rotations that must replace secrets that a former member or an attacker may have."""
     old_root_until: datetime | None = None
     """The time until which the sidecars of applications accept a root CA that a rotation has revoked."""
+    sites: tuple[SiteState, ...] = ()
 
     @property
     def deadline(self) -> Deadline | None:

@@ -6,14 +6,14 @@ from dataclasses import dataclass
 from typing import Literal
 
 Verdict = Literal["allow", "deny", "permissions", "unknown"]
-Kind = Literal["caller", "namespace", "range", "cluster", "probe", "sidecar", "denial"]
+Kind = Literal["caller", "site", "namespace", "range", "cluster", "probe", "sidecar", "denial"]
 
 
 @dataclass(frozen=True)
 class Grant:
     """A caller's access to a Service.
 
-    ``source`` is ``CLUSTER/NAMESPACE``, ``CLUSTER/*``, ``CLUSTER/CIDR`` or the name of a service with a sidecar.
+    ``source`` is ``CLUSTER/NAMESPACE``, ``CLUSTER/*``, ``CLUSTER/CIDR``, a site, or a service with a sidecar.
     ``destination`` is ``NAMESPACE/SERVICE``, or such a name. ``reason`` names the grant, or the rule that overrides it.
     """
 

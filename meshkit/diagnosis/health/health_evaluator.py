@@ -103,7 +103,8 @@ def evaluate(observation: Observation) -> FederationState:
     """Return the observed state with the result of each check, its problems, and what was examined."""
     checks, problems = _run(observation, select_checks(observation))
     state = FederationState(**{each.name: getattr(observation, each.name) for each in fields(FederationState)})
-    return replace(state, checks=checks, problems=problems, examined=_describe_scope(observation))
+    examined = _describe_scope(observation)
+    return replace(state, checks=checks, problems=problems, examined=examined, sites=observation.exposed.sites)
 
 
 def evaluate_exposures(summary: ExposureSummary) -> tuple[ListedProblem, ...]:

@@ -87,6 +87,11 @@ class Arguments:
         """Whether an argument has a third part or a port, so that it can't name a Consul service."""
         return self.has_workload or self.destination.slashes > 1 or self.destination.has_port
 
+    @property
+    def may_name_site(self) -> bool:
+        """Whether the source is a single name, and the destination has the form of an exposed Service."""
+        return bool(re.fullmatch(LABEL, self.source.text)) and isinstance(self.destination.exposed, ExposedName)
+
     def get_services(self) -> ServicePath:
         """Return the arguments as two services in Consul, or raise UsageError."""
         return ServicePath(_require(self.source.service), _require(self.destination.service))

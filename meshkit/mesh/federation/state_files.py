@@ -20,7 +20,7 @@ from typing import Any, Self
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import get_value
-from meshkit.base.model.exposure import Exposure, Place, ProxySettings
+from meshkit.base.model.exposure import Exposure, Place, ProxySettings, SiteEntry
 from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation, Promotion
 from meshkit.mesh.consul import consul_names
 from meshkit.mesh.pki import certs
@@ -50,6 +50,8 @@ class FederationSecrets:
     """The removed datacenters whose servers may still run, until no rotation is due."""
     revoked_roots: Mapping[str, float] = field(default_factory=dict)
     """The IDs of the mesh's former root CAs, each with the Unix time until which users' sidecars accept it, or 0."""
+    sites: Mapping[str, Secret] = field(default_factory=dict)
+    """By ``key_id``: a site's certificate, followed by its junction's certificate and key. Only a site has its key."""
 
     @classmethod
     def parse(cls, content: bytes) -> Self:
@@ -67,6 +69,7 @@ class FederationSecrets:
             due={name: str(leaked) for name, leaked in data.get("due", {}).items()},
             former_members=tuple(map(str, data.get("former_members", ()))),
             revoked_roots={root: float(until) for root, until in data.get("revoked_roots", {}).items()},
+            sites={key_id: Secret(str(text)) for key_id, text in data.get("sites", {}).items()},
         )
 
     @property
@@ -78,9 +81,9 @@ class FederationSecrets:
     def dump(self) -> bytes:
         """Return all secrets as JSON."""
         data: dict[str, Any] = {GOSSIP: self.gossip.reveal(), "tokens": _reveal(self.tokens)}
-        rotation = {key: _reveal(found) for key in _ROTATION if (found := getattr(self, key))}
+        groups = {key: _reveal(found) for key in (*_ROTATION, "sites") if (found := getattr(self, key))}
         leaks = {key: found for key in ("due", "former_members", "revoked_roots") if (found := getattr(self, key))}
-        return json.dumps(data | rotation | leaks).encode()
+        return json.dumps(data | groups | leaks).encode()
 
     def prepare(self, names: Collection[str]) -> Self:
         """Return a copy with new values for these secrets in ``upcoming``. Skip secrets whose rotation has begun."""
@@ -188,7 +191,8 @@ class FederationIdentity:
         entries = data.pop("datacenters")
         exposed = [(entry, Exposure) for entry in data.get("exposures", ())]
         proxies = [(entry, ProxySettings) for entry in data.get("proxies", ())]
-        for part, kind in ((data, Federation), *((entry, Datacenter) for entry in entries), *exposed, *proxies):
+        sites = [(entry, SiteEntry) for entry in data.get("sites", ())]
+        for part, kind in ((data, Federation), *((each, Datacenter) for each in entries), *exposed, *proxies, *sites):
             if part.keys() - {field.name for field in fields(kind)}:
                 raise formats.NewerVersionError(
                     f"a newer version of meshkit changed the federation ({IDENTITY} has an unknown key)",
@@ -199,6 +203,7 @@ class FederationIdentity:
             raise ValueError("expected one primary")
         data["exposures"] = tuple(map(Exposure.from_json, data.get("exposures", ())))
         data["proxies"] = tuple(ProxySettings(**entry) for entry, _ in proxies)
+        data["sites"] = tuple(SiteEntry(**entry) for entry, _ in sites)
         data["promotion"] = Promotion.from_json(data["promotion"]) if "promotion" in data else None
         data["former_primaries"] = tuple(Place(**entry) for entry in data.get("former_primaries", ()))
         return cls(found, Federation(datacenters=datacenters, **_convert_chart(data)), int(generation))
@@ -206,17 +211,19 @@ class FederationIdentity:
     def dump(self) -> bytes:
         """Return the identity as JSON. Omit the keys of unused features, so that older releases can still read it."""
         data = asdict(self.federation)
-        del data["expose"], data["proxy_entries"], data["exports"], data["has_default_primary"]
+        del data["expose"], data["proxy_entries"], data["site_entries"], data["exports"], data["has_default_primary"]
         for entry in data["datacenters"]:
             for key in ("export_namespaces", "export_endpoints", "admit_all_pods"):
                 if not entry[key]:
                     del entry[key]
         names = {dc.name for dc in self.federation.datacenters}
         data["proxies"] = [each.to_json() for each in self.federation.proxies if each.datacenter in names]
+        data["sites"] = [each for each in data["sites"] if each["hub"] in names]
         data["exposures"] = [each.to_json() for each in self.federation.exposures]
         for key in (
             "exposures",
             "proxies",
+            "sites",
             "service_exports",
             "export_zone",
             "observer",

@@ -17,7 +17,7 @@ import re
 import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Literal, Self
 
@@ -50,6 +50,9 @@ PBES2 = bytes.fromhex("06092a864886f70d01050d")
 SCRYPT = bytes.fromhex("06092b06010401da47040b")
 AES_256_CBC = bytes.fromhex("060960864801650304012a")
 """Tags, the limit of short lengths, and object identifiers for encrypted keys in DER format."""
+
+ALWAYS = (datetime(1970, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC))
+"""The validity of a certificate that never expires (RFC 5280, section 4.1.2.5)."""
 
 SCRYPT_COSTS = {"n": 2**14, "r": 8, "p": 5}
 
@@ -154,13 +157,27 @@ class Authority:
             .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_id), critical=False)
             .sign(self._key, hashes.SHA256())
         )
-        pem = key.private_bytes(
-            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-        )
-        return certificate.public_bytes(serialization.Encoding.PEM).decode(), PrivateKey(pem.decode())
+        return _dump_pair(certificate, key)
 
     def __repr__(self) -> str:
         return f"Authority({self.fingerprint[:16]})"
+
+
+def create_pinned(uri: str) -> tuple[str, PrivateKey]:
+    """Return a self-signed certificate as PEM with its key. It can sign no other one, and is valid with any clock."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    certificate = (
+        _builder(_name(uri), _name(uri), key.public_key(), *ALWAYS)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    return _dump_pair(certificate, key)
+
+
+def _dump_pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> tuple[str, PrivateKey]:
+    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    return certificate.public_bytes(serialization.Encoding.PEM).decode(), PrivateKey(pem.decode())
 
 
 def examine_key(pem: bytes, passphrases: Sequence[bytes | None] = ()) -> KeyState:

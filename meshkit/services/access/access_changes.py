@@ -120,7 +120,8 @@ def _list_intentions(access: Access, rule: Rule, action: Action | None) -> Wante
         wanted[rule.pair] = "allow" if is_lifting and is_needed else None
     if rule.denial:
         wanted[rule.denial.source, ANY] = "deny" if action == "deny" else None
-        if rule.destination == ANY and action is None:  # the table shows an intention from these proxies alike
+        if rule.destination == ANY and action is None and rule.denial.caller == rule.source:
+            # The table shows an intention from these proxies alike.
             wanted[create_identity(rule.source), ANY] = None
     return wanted
 

@@ -46,7 +46,7 @@ def create_table(federation: Federation, rules: AccessRules, outcomes: Outcomes,
 
 
 class Opening(NamedTuple):
-    """A way to reach an import. ``caller`` is a namespace, ``EVERYONE`` or a CIDR."""
+    """A way to reach an import. ``caller`` is a namespace, a site, ``EVERYONE`` or a CIDR."""
 
     caller: str
     kind: Kind
@@ -60,7 +60,14 @@ def _list_openings(
 ) -> Iterator[Opening]:
     origin = exposure.get_origin(caller).namespace
     owner = _describe_owner(exposure, Clause("to", str(caller)))
-    yield Opening(origin, "caller", owner, _format_removal(federation, exposure, f"--to {caller}"))
+    sites = exposure.list_calling_sites(caller)
+    for name in sites:
+        reason = f"{_describe_owner(exposure, Clause('to', name))}, through {caller.datacenter}"
+        yield Opening(name, "site", reason, _format_removal(federation, exposure, f"--to {name}"))
+    if sites:
+        yield Opening(origin, "caller", "namespace of the sites' proxies")
+    else:
+        yield Opening(origin, "caller", owner, _format_removal(federation, exposure, f"--to {caller}"))
     if exposure.is_shared:
         yield Opening(caller.namespace, "caller", "namespace of the shared proxies")
     through = "" if exposure.is_shared else f", through {caller}"
@@ -71,7 +78,7 @@ def _list_openings(
             yield Opening(name, "cluster", f"{owner} admits its own cluster", undo)
         else:
             yield Opening(name, "namespace", f"allowed namespace of {owner}{through}", undo)
-    for cidr in exposure.allowed_ranges:
+    for cidr in exposure.list_ranges(caller):
         owner = _describe_owner(exposure, Clause("allow-range", cidr))
         undo = _format_removal(federation, exposure, f"--allow-range {cidr}", RANGES_ANNOTATION, cidr)
         yield Opening(cidr, "range", f"allowed range of {owner}{through}", undo)
@@ -117,7 +124,7 @@ def _format_removal(
 
 def _apply_rules(exposure: Exposure, caller: Place, rules: AccessRules, opening: Opening) -> Grant:
     grant = Grant(
-        source=f"{caller.datacenter}/{opening.caller}",
+        source=opening.caller if opening.kind == "site" else f"{caller.datacenter}/{opening.caller}",
         destination=exposure.target,
         action="allow" if opening.is_certain else "unknown",
         kind=opening.kind,
@@ -128,7 +135,7 @@ def _apply_rules(exposure: Exposure, caller: Place, rules: AccessRules, opening:
         proxies=str(caller),
     )
     # Only a NetworkPolicy's rule for a namespace can tell the callers of shared proxies apart.
-    namespace = opening.caller if opening.kind in ("caller", "namespace") else caller.namespace
+    namespace = opening.caller if opening.kind in ("caller", "site", "namespace") else caller.namespace
     blocks = {server: rules.find_block(exposure, caller, server, namespace) for server in exposure.servers}
     closed = [server for server, block in blocks.items() if block or not rules.has_intention(caller, server)]
     if len(closed) < len(blocks):
@@ -144,7 +151,8 @@ def _describe_intention(federation: Federation, rule: Intention) -> Grant | None
     names = (rule.source, rule.destination)
     if all(each.startswith(IDENTITY_PREFIX) for each in names) and rule.action != "deny":
         return None
-    block = Block(*(parse_denial(rule.source) or (get_label(federation, each) for each in names)))
+    denial = parse_denial(rule.source)
+    block = Block(*(denial.names if denial else (get_label(federation, each) for each in names)))
     undo = shlex.join(["meshkit", "intentions", "delete", *block])
     if block != names and rule.action == "deny":
         return Grant(*block, "deny", "denial", _describe_block(block), undo)

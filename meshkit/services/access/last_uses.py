@@ -22,6 +22,9 @@ from meshkit.services.expose.pod.proxy_names import SELECTOR
 from meshkit.services.expose.pod.proxy_view import is_within
 from meshkit.services.expose.pod.usage_record import OTHERS, PAGE, Usage
 from meshkit.services.expose.requests.record_reader import Pod, find_pods
+from meshkit.services.sites import junction_status
+from meshkit.services.sites.pod.site_contract import JunctionStatus
+from meshkit.services.sites.site_traffic import find_usage
 
 
 @dataclass(frozen=True)
@@ -44,18 +47,29 @@ class Record:
 def add_uses(context: Context, grants: Sequence[Grant]) -> list[Grant]:
     """Return the grants with their last uses. A proxy that can't be read leaves them unknown."""
     by_import = defaultdict[tuple[str, str], list[Grant]](list)
-    for each in grants:
+    for each in (each for each in grants if each.kind != "site"):
         by_import[each.proxies, each.exposure].append(each)
     names = {each.name: each.full_name for each in context.federation.services}
     places = {each.proxies: Place(*each.proxies.split("/")) for each in grants if each.proxies}
     calls = {text: partial(_read_records, context, place) for text, place in places.items()}
     records, _ = call_all(calls, proxy_status.TIMEOUT_S)
+    junctions, _ = junction_status.read_all(context, {places[e.proxies].datacenter for e in grants if e.kind == "site"})
 
     def add(grant: Grant) -> Grant:
+        if grant.kind == "site":
+            return _add_site_use(context, grant, junctions.get(places[grant.proxies].datacenter))
         record = records.get(grant.proxies, {}).get(names.get(grant.exposure, ""))
         return evaluate(grant, by_import[grant.proxies, grant.exposure], record) if record else grant
 
     return list(map(add, grants))
+
+
+def _add_site_use(context: Context, grant: Grant, page: JunctionStatus | None) -> Grant:
+    exposure = next(each for each in context.federation.exposures if each.name == grant.exposure)
+    usages = [find_usage(page, grant.source, exposure.get_key(port), is_calling=True) for port in exposure.ports]
+    if last := max((each["used_at"] for each in usages if each), default=0.0):
+        return replace(grant, last_used=last)
+    return replace(grant, unused_since=page["started_at"]) if page and all(usages) else grant
 
 
 def evaluate(grant: Grant, siblings: Sequence[Grant], record: Record) -> Grant:

@@ -1,6 +1,6 @@
 """Find the rules that the arguments of ``allow``, ``deny`` and ``intentions delete`` stand for.
 
-A source is ``CLUSTER/NAMESPACE``, the generated name of such a namespace, a service with a sidecar, or ``*``. A
+A source is ``CLUSTER/NAMESPACE``, the generated name of such a namespace, a site, a service with a sidecar, or ``*``. A
 destination can also be an exposed or exported Service, as ``[[CLUSTER/]NAMESPACE/]NAME``.
 """
 
@@ -21,7 +21,7 @@ from meshkit.services.access.access_reader import Access
 from meshkit.services.expose.access_rules import find_place
 from meshkit.services.expose.desired_exposures import LABEL
 from meshkit.services.expose.planning.site_configs import get_identity
-from meshkit.services.expose.pod.denials import Denial
+from meshkit.services.expose.pod.denials import Denial, get_site_caller
 
 LIST_HINT = "list the callers and their Services: meshkit intentions"
 EXAMPLE = "follow this example: meshkit deny aks/shop eks/shop/backend"
@@ -61,6 +61,8 @@ def check_spelling(*names: str) -> None:
 
 def resolve(access: Access, source: str, destination: str, sidecars: Collection[str]) -> Rule:
     """Return the rule for two arguments, or raise UsageError. ``sidecars`` are the services in Consul's catalog."""
+    if rule := _resolve_for_site(access, source, destination, sidecars):
+        return rule
     caller = _parse_place(access, source)
     if not caller:
         validate_service_name(source)
@@ -87,6 +89,19 @@ def resolve(access: Access, source: str, destination: str, sidecars: Collection[
     return Rule(str(caller or source), str(server or destination), pair=pair)
 
 
+def _resolve_for_site(access: Access, source: str, destination: str, sidecars: Collection[str]) -> Rule | None:
+    """Return the denial of a site, which may have been removed since. Raise UsageError."""
+    caller = get_site_caller(source)
+    if not access.federation.find_site(source) and all(each.caller != caller for each in access.rules.denials):
+        return None
+    service = ANY if destination == ANY else _find_service(access, destination)
+    if service:
+        return Rule(source, service, Denial(caller, service))
+    if source in sidecars:
+        return None
+    raise UsageError(f"{destination}: {describe_unknown_service(access, destination)}", LIST_HINT)
+
+
 def _parse_place(access: Access, text: str) -> Place | None:
     """Return the namespace that a text names, or None for a name without a slash. Raise UsageError."""
     federation = access.federation
@@ -109,6 +124,10 @@ def _find_service(access: Access, text: str) -> str:
     """Return ``NAMESPACE/SERVICE``, or an empty string if the text may name something else. Raise UsageError."""
     datacenters = [dc.name for dc in access.federation.datacenters]
     first, _, rest = text.partition("/")
+    if offered := [each.target for each in access.federation.exposures if each.offer and text in each.arguments]:
+        if len(offered) > 1:
+            raise UsageError(f"several exposures have the offer {text}", f"use one of: {', '.join(offered)}")
+        return offered[0]
     has_datacenter = "/" in rest
     if has_datacenter and first not in datacenters:
         raise UsageError(f"{text}: {describe_unknown(first, datacenters, 'datacenter')}", LIST_HINT)

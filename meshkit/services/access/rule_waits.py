@@ -1,4 +1,4 @@
-"""Wait until the proxies, and the controller of an export's calling cluster, apply a denial or its end."""
+"""Wait until the proxies, an export's calling controller and a site's junction apply a denial or its end."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from meshkit.mesh.federation.user_intentions import TASK
 from meshkit.services.access.rule_names import Rule
 from meshkit.services.expose import proxy_config, proxy_namespaces, proxy_status
 from meshkit.services.expose.pod.denials import Denial, create_identity
+from meshkit.services.sites import junction_status
 
 TIMEOUT_S = 45.0
 HINT = "Consul has the change. Find the cause, and then run the command again: meshkit check"
@@ -20,15 +21,21 @@ def wait_for_proxies(context: Context, rule: Rule, *, is_denied: bool) -> None:
     servers = {rule.places[1]} if rule.places else {place for each in exposures for place in each.servers}
     shared = {place for each in exposures if each.is_shared and rule.denial for place in each.callers}
     guarded = {each for each in shared if rule.source.startswith(f"{each.datacenter}/")}
+    hubs = {site.place for each in exposures for site in each.calling_sites if site.name == rule.source}
 
     def wait(place: Place) -> None:
         def pending() -> str:
-            policy = _find_old_policy(context, rule, place, is_denied=is_denied) if place in guarded else ""
-            return _find_old_proxy(context, rule, place, is_denied=is_denied) or policy
+            reason = _find_old_proxy(context, rule, place, is_denied=is_denied)
+            if place in guarded:
+                return reason or _find_old_policy(context, rule, place, is_denied=is_denied)
+            if place in hubs:
+                return reason or _find_old_junction(context, rule, place, is_denied=is_denied)
+            return reason
 
         context.wait(TASK, str(place), pending, timeout_s=min(TIMEOUT_S, context.timeout_s), hint=HINT)
 
-    _, errors = proxy_namespaces.try_each(context, wait, proxy_namespaces.list_present(context, servers | guarded))
+    places = proxy_namespaces.list_present(context, servers | guarded | hubs)
+    _, errors = proxy_namespaces.try_each(context, wait, places)
     proxy_namespaces.raise_all([*errors.values()])
 
 
@@ -47,3 +54,8 @@ def _find_old_policy(context: Context, rule: Rule, place: Place, *, is_denied: b
     """Return what the controller has not written yet. The proxies' configuration follows its NetworkPolicy."""
     applied = [Denial(*each) for each in proxy_config.read_config(context, place).get("denials", ())]
     return "" if (rule.denial in applied) == is_denied else "the controller has not applied the change yet"
+
+
+def _find_old_junction(context: Context, rule: Rule, place: Place, *, is_denied: bool) -> str:
+    applied = [Denial(*each) for each in junction_status.read(context, place.datacenter)["denials"] or ()]
+    return "" if (rule.denial in applied) == is_denied else "the junction has not applied the change yet"

@@ -193,6 +193,7 @@ PROGRAM = Program(
         RUNTIME,
         "meshkit/services/exports/pod/*.py",
         "meshkit/services/expose/planning/*.py",
+        "meshkit/services/expose/pod/denial_reader.py",
         "meshkit/services/expose/pod/denials.py",
         "meshkit/services/expose/pod/proxy_view.py",
         "meshkit/services/expose/pod/proxy_names.py",

@@ -17,7 +17,7 @@ from meshkit.base.model.federation import Federation
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.config_entries import ANY, Entry, Intention
 from meshkit.services.expose.planning.site_configs import get_identity
-from meshkit.services.expose.pod.denials import IDENTITY_PREFIX, Denial, find_denials
+from meshkit.services.expose.pod.denials import IDENTITY_PREFIX, Denial, find_denials, get_site_caller
 from meshkit.services.expose.proxy_config import find_places
 
 
@@ -44,12 +44,16 @@ class AccessRules:
         """Return the denials for single Services."""
         return find_denials((each.source, each.action) for each in self.intentions if each.destination == ANY)
 
-    def find_block(self, exposure: Exposure, caller: Place, server: Place, namespace: str) -> Block | None:
-        """Return the rule that keeps the pods of a namespace from a server, if they use the proxies in ``caller``."""
-        checked = [caller, Place(caller.datacenter, namespace)] if exposure.is_shared else [caller]
+    def find_block(self, exposure: Exposure, caller: Place, server: Place, origin: str) -> Block | None:
+        """Return the rule that keeps a namespace or a site from a server, if it uses the proxies in ``caller``."""
+        checked = [str(caller)]
+        if exposure.is_shared:
+            checked.append(str(Place(caller.datacenter, origin)))
+        elif origin in exposure.list_calling_sites(caller):
+            checked.append(get_site_caller(origin))
         for denial in self.denials:
-            if any(denial.matches(str(place), exposure.target) for place in checked):
-                return Block(*denial)
+            if any(denial.matches(each, exposure.target) for each in checked):
+                return Block(*denial.names)
         rule = self._find_intention(caller, server)
         if rule and rule.action == "deny" and ANY not in (rule.source, rule.destination):
             return Block(str(caller), str(server))

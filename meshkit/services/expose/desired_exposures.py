@@ -22,11 +22,28 @@ from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.files.inputs import read_limited
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.exposure import DEFAULT, EVERYONE, NONE, ExposeRequest, Exposure, Jwt, Place, Source
+from meshkit.base.model.exposure import (
+    DEFAULT,
+    EVERYONE,
+    NONE,
+    SITES_NAMESPACE,
+    ExposeRequest,
+    Exposure,
+    Jwt,
+    Place,
+    Source,
+)
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.expose import headless_members, proxy_config, proxy_namespaces, served_services, takeover_plans
+from meshkit.services.expose import (
+    exposed_sites,
+    headless_members,
+    proxy_config,
+    proxy_namespaces,
+    served_services,
+    takeover_plans,
+)
 from meshkit.services.expose.planning.exposure_objects import is_own_service
 from meshkit.services.expose.planning.service_specs import is_headless
 from meshkit.services.expose.pod.proxy_names import PROXY
@@ -52,23 +69,30 @@ def add(
 
     With ``keeps_absent``, keep the stored sources whose Service is gone, and members whose pods may only be restarting.
     """
-    names, namespace, service = _parse_services(context, request.services)
-    old = find_or_create(context.federation, namespace, check_name(request.name or service), service)
+    named = parse_request(context, request, find_tagged)
+    names = list(named.datacenters)
+    namespace = named.namespace
+    service = named.service
+    old = find_or_create(context.federation, namespace, named.name, service)
     require_own(old)
     if old.service != service:
         raise UsageError(
             f"the name {old.hostname} already belongs to Service {old.service} in namespace {namespace}",
             hint=f"choose another name: --as {namespace}-{service}",
         )
+    exposed_sites.check(old, named, request)
     if request.host:
         _check_host(request.host)
     sources = {each.datacenter: each for each in old.sources}
     sources |= {each: Source(each, request.host or sources.get(each, Source(each)).host) for each in names}
-    callers = [place for text in request.to for place in parse_callers(context, text, namespace, find_tagged)]
+    callers = named.callers
     new = replace(
         old,
         sources=tuple(sources.values()),
         callers=tuple(dict.fromkeys((*old.callers, *callers))),
+        calling_sites=tuple(dict.fromkeys((*old.calling_sites, *named.calling_sites))),
+        serving_sites=tuple(dict.fromkeys((*old.serving_sites, *named.serving_sites))),
+        offer=named.offer,
         allowed=tuple(dict.fromkeys((*old.allowed, *map(check_guest, request.allowed)))),
         allowed_ranges=_choose_ranges(old, request),  # the proxies' ports depend on them
         jwt=_read_jwt(request.jwt) if request.jwt else old.jwt,
@@ -78,15 +102,11 @@ def add(
         raise UsageError("expected the namespaces that call the Service", hint=_suggest_callers(context, new))
     new = takeover_plans.choose(context, new, request, {*callers, *(Place(name, namespace) for name in names)})
     check_places(context, new, {*new.servers, *new.callers}, [each for each in callers if each not in new.taken_over])
-    gone = served_services.find_gone(context, old, new, names) if keeps_absent else ()
-    names = [each for each in names if each not in gone]
-    if names and (service_found := served_services.find_headless(context, old, new, names)):
-        new = served_services.apply_headless(context, service_found, new, request, keeps_absent=keeps_absent)
-    elif names:
-        remaining = replace(old.without_places(datacenters=gone), taken_over=new.taken_over)
-        ports = served_services.read_ports(context, remaining, [sources[each] for each in names], request)
-        ports = served_services.assign_proxy_ports(context.federation.exposures, old, ports, new)
-        new = replace(new, ports=ports, affinity=served_services.read_affinity(context, new))
+    if new.offer:
+        new = exposed_sites.add_port(context, old, new, request)
+    else:
+        new = _read_services(context, old, new, request, names, keeps_absent=keeps_absent)
+    exposed_sites.check_members(new)
     if new.jwt and any(port.protocol == "tcp" for port in new.ports):
         raise UsageError(
             "a JWT can't be required on a TCP port", hint="add --protocol http, or select ports with --port"
@@ -95,6 +115,23 @@ def add(
     takeover_plans.check(context, old, new, request)
     others = (each for each in context.federation.exposures if each.name != new.name)
     return with_exposures(context, (*others, new)), new
+
+
+def _read_services(  # noqa: PLR0913 - the values of ``add``
+    context: Context, old: Exposure, new: Exposure, request: ExposeRequest, named: Sequence[str], *, keeps_absent: bool
+) -> Exposure:
+    """Return an exposure with the ports, the members and the affinity of its Service in the ``named`` datacenters."""
+    gone = served_services.find_gone(context, old, new, named) if keeps_absent else ()
+    names = [each for each in named if each not in gone]
+    if not names:
+        return new
+    if service := served_services.find_headless(context, old, new, names):
+        return served_services.apply_headless(context, service, new, request, keeps_absent=keeps_absent)
+    sources = {each.datacenter: each for each in new.sources}
+    remaining = replace(old.without_places(datacenters=gone), taken_over=new.taken_over)
+    ports = served_services.read_ports(context, remaining, [sources[each] for each in names], request)
+    ports = served_services.assign_proxy_ports(context.federation.exposures, old, ports, new)
+    return replace(new, ports=ports, affinity=served_services.read_affinity(context, new))
 
 
 def _suggest_callers(context: Context, new: Exposure) -> str:
@@ -107,13 +144,24 @@ def _suggest_callers(context: Context, new: Exposure) -> str:
 
 def parse_request(context: Context, request: ExposeRequest, find_tagged: FindTagged) -> Exposure:
     """Return an exposure with only the name and the clauses of a request, or raise UsageError."""
-    names, namespace, service = _parse_services(context, request.services)
+    serving, offer = exposed_sites.parse_offers(context.federation, request.services)
+    if offer:
+        names, namespace = [each.hub for each in serving], SITES_NAMESPACE
+        service = exposed_sites.get_service(request.name or offer)
+    else:
+        names, namespace, service = _parse_services(context, request.services)
+    calling, texts = exposed_sites.split_sites(context.federation, request.to)
+    callers = [place for text in texts for place in parse_callers(context, text, namespace, find_tagged)]
+    exposed_sites.refuse_own_namespace(callers if offer else [*callers, Place(names[0], namespace)])
     return Exposure(
-        check_name(request.name or service),
+        check_name(request.name or offer or service),
         namespace,
         service,
-        sources=tuple(map(Source, names)),
-        callers=tuple(place for text in request.to for place in parse_callers(context, text, namespace, find_tagged)),
+        sources=tuple(map(Source, dict.fromkeys(names))),
+        callers=tuple(dict.fromkeys((*callers, *(each.place for each in calling)))),
+        calling_sites=calling,
+        serving_sites=serving,
+        offer=offer,
         allowed=tuple(map(check_guest, request.allowed or ([EVERYONE] if request.take_over else []))),
         allowed_ranges=parse_ranges(request.allowed_ranges or ()),
     )
@@ -189,6 +237,8 @@ def parse_callers(context: Context, text: str, namespace: str, find_tagged: Find
     """Parse ``CLUSTER[/NAMESPACE]`` or ``TAG=VALUE[,TAG=VALUE][/NAMESPACE]``. The name of a tag can contain a slash."""
     tags, equals, last = text.rpartition("=")
     word, slash, given = last.partition("/")
+    if not equals:
+        exposed_sites.explain_name(context.federation, word)
     names = find_tagged(f"{tags}={word}".split(",")) if equals else [find_datacenter(context, word).name]
     if not names:
         raise UsageError(f"no datacenter has the tags {tags}={word}", hint="list all tags: meshkit discover")
@@ -202,6 +252,7 @@ def _parse_services(context: Context, texts: Sequence[str]) -> tuple[list[str], 
     for text in texts or [""]:
         match text.split("/"):
             case [cluster, namespace, service] if LABEL.fullmatch(namespace) and LABEL.fullmatch(service):
+                exposed_sites.explain_name(context.federation, cluster)
                 names[find_datacenter(context, cluster).name] = None
                 services.add((namespace, service))
             case _:
@@ -260,6 +311,8 @@ def check_namespace(context: Context, place: Place) -> None:
     dc = context.get_cluster(place.datacenter)
     if place.namespace == dc.namespace:
         raise UsageError(f"namespace {dc.namespace} belongs to Consul", "use another namespace", scope=dc.name)
+    if place.namespace == SITES_NAMESPACE:  # meshkit creates it
+        return
     absence = proxy_namespaces.read_absence(context, place)
     if absence == proxy_namespaces.TERMINATING:
         hint = "use another namespace, or wait until it is deleted and create it again"

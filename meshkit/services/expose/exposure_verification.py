@@ -74,13 +74,15 @@ SILENT = (UNREACHABLE, DENIED, NOT_EXPOSED)
 
 @dataclass(frozen=True)
 class Answer:
-    """The answer to a request from a calling namespace. ``status`` is the HTTP status, or 0 for TCP."""
+    """The answer to a request from a calling namespace or site. ``status`` is the HTTP status, or 0 for TCP."""
 
     name: str
     port: int
     caller: str
     status: int
     seconds: float
+    address: str = ""
+    """Where a calling site listens for the Service."""
 
 
 def verify(context: Context, exposed: Sequence[Exposure], *, all_members: bool = False) -> tuple[Answer, ...]:

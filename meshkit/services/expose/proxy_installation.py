@@ -22,9 +22,9 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.changes import Change
-from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, Exposure, Place
+from meshkit.base.model.exposure import CONTROLLER, SHARED_NAMESPACE, SITES_NAMESPACE, Exposure, Place
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.clusters.backends.client_protocols import Consul, Ref
+from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.pod_problems import PodError, get_unready_reason
 from meshkit.clusters.procedures import Step
@@ -83,9 +83,9 @@ def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ..
     changes = [Change("delete", f"proxies in namespace {each.namespace}", each.datacenter) for each in unused]
     changes += proxy_updates.describe_removal(context, unused)
     changes += filter(None, context.each(partial(server_policy.find_change, context)).values())
-    # In a dry run, an earlier step has only planned the shared namespace.
+    # In a dry run, an earlier step has only planned the namespaces of shared proxies and of sites.
     absent = proxy_namespaces.find_absent(context, find_places(context.federation.exposures))
-    proxy_namespaces.warn_of_absent(context, absent)
+    proxy_namespaces.warn_of_absent(context, {at: why for at, why in absent.items() if at.namespace != SITES_NAMESPACE})
     places = [place for place in find_places(context.federation.all_exposures) if place not in absent]
     found, errors = proxy_namespaces.try_each(context, find_changes, places)
     proxy_namespaces.report(context, errors, required)
@@ -110,7 +110,7 @@ def act(context: Context, required: Collection[Place] | None = None, admission: 
     proxy_namespaces.warn_of_absent(context, {place: absent[place] for place in shared if place in absent})
     present = [place for place in places if place not in absent]
     addresses, errors = proxy_namespaces.try_each(context, partial(proxy_updates.install, context), present)
-    call_each(lambda place: _register(context.consul(place.datacenter), place, addresses[place]), addresses)
+    call_each(lambda place: register(context, place.datacenter, get_identity(place), addresses[place]), addresses)
     copies = traffic_rules.read(context)
     rules = file_weights.add(copies.newest.limit_to(context.federation), context.federation)
     rules = traffic_rules.store(context, copies, rules)
@@ -277,10 +277,11 @@ def uninstall(context: Context, place: Place) -> None:
     takeover_steps.delete_leftovers(context, place, taken)
 
 
-def _register(consul: Consul, place: Place, address: str) -> None:
-    """Register the address of the proxies' Service, which stays valid while pods come and go."""
-    preliminary, final = create_writes(get_identity(place), address)
-    version = find_oldest_version(consul.lan_members(), place.datacenter)
+def register(context: Context, datacenter: str, identity: str, address: str) -> None:
+    """Register the address of a Service with a mesh port, which stays valid while pods come and go."""
+    consul = context.consul(datacenter)
+    preliminary, final = create_writes(identity, address)
+    version = find_oldest_version(consul.lan_members(), datacenter)
     if capabilities.EVENTS_AFTER_COMMIT.is_missing_in(version):
         consul.register(preliminary)
     consul.register(final)
@@ -296,9 +297,8 @@ def _find_lost_namespaces(context: Context) -> list[Place]:
         groups = ({*each.servers}, {*each.callers}, listed & {*each.servers, *each.callers})
         if not any(places and places <= deleted for places in groups):
             used.append(each)
-    return [
-        place for place in find_places(used) if place not in listed and absent.get(place) == proxy_namespaces.MISSING
-    ]
+    teams = [place for place in find_places(used) if place.namespace != SITES_NAMESPACE]
+    return [place for place in teams if place not in listed and absent.get(place) == proxy_namespaces.MISSING]
 
 
 def _plan_namespaces(context: Context) -> tuple[Change, ...]:

@@ -141,6 +141,8 @@ class TrafficReport:
     unpriced: tuple[str, ...] = ()
     differing_pods: tuple[str, ...] = ()
     """A sentence for each pod that rejects or redirects requests that its siblings accept. These are no ``errors``."""
+    sites: tuple[Flow, ...] = ()
+    """The connections between single sites and their hubs. ``flows`` has that traffic too, as that of the hub."""
 
     @property
     def estimated_monthly_usd(self) -> float | None:

@@ -63,7 +63,7 @@ def choose_change(grant: Grant) -> Intention | None:
     if grant.proxies.endswith(f"/{SHARED_NAMESPACE}"):
         can_deny = grant.kind in ("caller", "namespace") and grant.source != grant.proxies
     else:
-        can_deny = grant.source == grant.proxies
+        can_deny = grant.kind == "site" or grant.source == grant.proxies
     return Intention(*names, "deny") if can_deny else None
 
 

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from meshkit.base.model.federation_state import CertificateState, DatacenterState, ListedProblem, ServerState
+from meshkit.base.model.federation_state import CertificateState, DatacenterState, ListedProblem, ServerState, SiteState
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.diagnosis.health.path_results import Measurement, Path
 from meshkit.mesh.consul.consul_names import SERVER_CERT
@@ -22,6 +22,7 @@ from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.outage_records import Episode, get_share
 from meshkit.probes.reasons import REASONS, UNCHECKED
 from meshkit.probes.sample import Series
+from meshkit.report import site_output
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period, format_share
 from meshkit.report.html.latency_charts import format_date
 from meshkit.report.html.markup import SHOWN, Content, Markup, bar, scroll, section, sign, table, tag
@@ -36,6 +37,7 @@ COLUMNS = ("cluster", "platform", "Kubernetes", "Consul", "servers", "gateways",
 PLAIN_COLUMNS = ("cluster", "platform", "Kubernetes", "read")
 
 TARGET_COLUMNS = ("probe", "from", "target", "state", "median", "last day")
+SITE_SIGNS = {"online": "✔", "unknown": "?"}
 WORST_TARGETS_FIRST = "✘?!✔"
 
 
@@ -44,7 +46,16 @@ def clusters_view(seen: Overview) -> Markup:
     text = "Clusters that can't be read or aren't ready come first, then those whose certificates expire next."
     if seen.is_plain:
         text = "Clusters that can't be read come first."
-    return view("Clusters", SECTION, heading("Clusters", text), cluster_table(seen, list(seen.clusters)))
+    clusters = cluster_table(seen, list(seen.clusters))
+    return view("Clusters", SECTION, heading("Clusters", text), clusters, _list_sites(seen.state.sites))
+
+
+def _list_sites(sites: Sequence[SiteState]) -> Markup | None:
+    """Return the section with sites. One that is offline is no problem by itself."""
+    if not sites:
+        return None
+    rows = [([sign(SITE_SIGNS.get(each.state, "!")), " ", each.name], *site_output.as_row(each)[1:]) for each in sites]
+    return section("Sites", table(site_output.COLUMNS, rows))
 
 
 def cluster_table(seen: Overview, names: Sequence[str], most: int | None = None) -> Markup:
@@ -70,6 +81,7 @@ def cluster_view(seen: Overview, name: str) -> Markup:
         cluster_table(seen, [name]),
         section("Problems", problem_list(_select_problems(seen, name), seen.now)),
         section("Paths", _paths(seen, name)),
+        _list_sites([each for each in seen.state.sites if each.hub == name]),
         list_targets(seen, [name]),
         section("Zones and nodes", _nodes(seen, name)),
         section("Certificates", _certificates(dc.certificates, seen.now)) if dc else None,

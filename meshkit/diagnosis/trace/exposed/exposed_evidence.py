@@ -42,6 +42,8 @@ from meshkit.services.expose.pod.status_page import (
 )
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 from meshkit.services.expose.requests.recorded_requests import APPLICATION, OK, RecordedRequest
+from meshkit.services.sites.junction_status import NoJunctionError
+from meshkit.services.sites.pod.site_contract import JunctionStatus
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
@@ -103,6 +105,8 @@ class Proxies:
     """The addresses that DNS has for the members of each called headless Service, by exposure and hostname."""
     lost_nodes: Sequence[LostNode] = ()
     """The lost nodes with these proxies, or with the pods of Consul in the same cluster."""
+    junction: JunctionStatus | NoJunctionError | None = None
+    """In a hub's namespace for sites: the junction's page, or the error that it has no pod."""
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
 
     @property

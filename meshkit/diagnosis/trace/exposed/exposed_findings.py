@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.exposure import is_controller
+from meshkit.base.model.federation_state import SiteState
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Problem
 from meshkit.base.process import invocation
 from meshkit.diagnosis.trace import issues
@@ -20,7 +21,7 @@ from meshkit.diagnosis.trace.common.shared_evidence import describe_errors
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH
 from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
-from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, partial_fault_causes, symptom_causes
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, partial_fault_causes, site_causes, symptom_causes
 from meshkit.diagnosis.trace.exposed.causes.import_causes import DENIED
 from meshkit.diagnosis.trace.exposed.causes.proxy_causes import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
@@ -50,8 +51,7 @@ def _locate(evidence: ExposedEvidence, hop: Hop, problem: Problem) -> Location:
     path = evidence.path
     exposure = path.exposure
     side = _find_side(evidence, hop, problem)
-    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
-    expose = f"meshkit expose create {services} --as {exposure.hostname}"
+    expose = f"meshkit expose create {' '.join(exposure.arguments)} --as {exposure.hostname}"
     is_managed = exposure.release or exposure.is_shared  # expose refuses these
     names = {
         "kubectl": kubectl(side.context, _get_namespace(evidence, hop, side)),
@@ -87,6 +87,7 @@ def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     """Return the findings of a path. A deleted namespace explains all others."""
     found = EXPOSED_PATH.find(evidence, () if evidence.fault else symptom_causes.list_probed(evidence))
     found = [_blame_selector(evidence, each) for each in found if not partial_fault_causes.is_effect(evidence, each)]
+    found = [each for each in found if not site_causes.is_effect(evidence, each)]
     return [each for each in found if each.code == NAMESPACE_DELETED] or found
 
 
@@ -136,6 +137,7 @@ class ExposureSummary:
     exports: Reading = field(default_factory=Reading, repr=False)
     unresolving: frozenset[str] = frozenset()
     """The datacenters in which proxies can't resolve names."""
+    sites: tuple[SiteState, ...] = ()
 
 
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
@@ -192,6 +194,8 @@ def _is_broken(evidence: ExposedEvidence, found: Sequence[Issue]) -> bool:
     """Return whether callers can't use a path. A deleted namespace has no callers."""
     if evidence.source.is_namespace_deleted:
         return evidence.destination.is_namespace_deleted
+    if site_causes.is_unserved(evidence):
+        return True
     return any(each.severity in BREAKING or each.code in UNUSABLE for each in found if each.code != NOT_ISOLATED)
 
 

@@ -86,6 +86,8 @@ class ExposedPath:
     obstacle: Obstacle = ""
     conflicts: tuple[str, ...] = ()
     """How the clusters' ServiceExports differ. Only traces read this."""
+    site: str = ""
+    """The calling site, if a trace starts at one."""
 
     @property
     def key(self) -> str:
@@ -124,5 +126,11 @@ class ExposedPath:
         """Whether the exposure names the caller."""
         return self.caller in self.exposure.callers
 
+    @property
+    def serving_sites(self) -> list[str]:
+        """The sites behind the serving proxies, the preferred one first."""
+        return self.exposure.list_serving_sites(self.server)
+
     def __str__(self) -> str:
-        return f"{self.origin}{f'/{self.workload}' if self.workload else ''} to {self.home}/{self.address}"
+        source = self.site or f"{self.origin}{f'/{self.workload}' if self.workload else ''}"
+        return f"{source} to {next(iter(self.serving_sites), self.home)}/{self.address}"

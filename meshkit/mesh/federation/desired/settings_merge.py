@@ -68,6 +68,8 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
         expose=named.expose,
         proxies=known.proxies,
         proxy_entries=named.proxy_entries,
+        sites=known.sites,
+        site_entries=named.site_entries,
         service_exports=switch_exports(known, is_wanted=named.service_exports).service_exports,
         export_zone=named.export_zone or known.export_zone,
         observer=switch_observer(known, is_wanted=named.observer).observer,
@@ -215,6 +217,11 @@ def _refuse_datacenter_changes(datacenters: Sequence[Datacenter], before: Mappin
 def _refuse_federation_changes(named: Federation, known: Federation, primary: str) -> None:
     contexts = {dc.context: dc.name for dc in known.datacenters}
     for dc in named.datacenters:
+        if known.find_site(dc.name):
+            raise UsageError(
+                f"a site already has the name {dc.name}",
+                hint=f"choose another name for the datacenter: {dc.name}-2={shlex.quote(dc.context)}",
+            )
         if contexts.get(dc.context, dc.name) != dc.name:
             raise UsageError(
                 f"context {dc.context} is already in the federation as datacenter {contexts[dc.context]}",

@@ -20,6 +20,7 @@ from meshkit.base.config.config_files import MAX_PROBLEMS, Problem, Where, creat
 from meshkit.base.config.datacenter_names import RULE, datacenter_name, is_valid
 from meshkit.base.config.wording import MAX_KNOWN, format_names
 from meshkit.base.errors import PULL_CHART, UsageError
+from meshkit.base.model.exposure import Site
 from meshkit.base.model.federation import DEFAULT_FEDERATION, LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation
 from meshkit.deploy.chart_files import UnusableError
 from meshkit.mesh.consul import common_values, versions
@@ -281,6 +282,7 @@ def _create_federation(form: FederationSchema, chart: ChartDescription) -> Feder
         export_zone=form.exportZone,
         expose=tuple(entry.create_request() for entry in form.expose),
         proxy_entries={place: _format_settings(settings) for place, settings in form.proxies.items()},
+        site_entries=tuple(Site(name, entry.via) for name, entry in form.sites.items()),
         failover={service: () if to == "nearest" else tuple(to) for service, to in form.failover.items()},
     )
 

@@ -234,6 +234,14 @@ class ExposeSchema(SchemaModel):
         )
 
 
+class SiteSchema(SchemaModel):
+    """An entry in ``sites``."""
+
+    expected: ClassVar[str] = "a mapping with the key via"
+
+    via: str = Field(description="the name of the datacenter to which the site connects")
+
+
 class FederationSchema(SharedSchema):
     """The whole mesh.yaml."""
 
@@ -254,6 +262,9 @@ class FederationSchema(SharedSchema):
     failover: Failover = Field(default_factory=dict)
     expose: list[ExposeSchema] = Field(default_factory=list, description="a list of Services to expose, or [] for none")
     proxies: Proxies = Field(default_factory=dict)
+    sites: Annotated[dict[str, SiteSchema], BeforeValidator(convert_null)] = Field(
+        default_factory=dict, description="a mapping from each site to its hub, such as {warehouse: {via: eks}}"
+    )
     applications: list[Annotated[str, AfterValidator(_check_printable)]] = Field(
         default_factory=list,
         max_length=100,

@@ -51,6 +51,9 @@ namespace: {namespace}
 # Install the read-only roles for on-call engineers and teams, and the observer through which they read the mesh.
 # observer: true
 
+# Machines and clusters that can only dial out, each with the datacenter to which it connects.
+# sites: {{warehouse: {{via: {primary}}}}}
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {{backend: nearest}}
 
@@ -116,6 +119,7 @@ def dump(federation: Federation) -> str:
         "serviceExports": federation.service_exports,
         "exportZone": federation.export_zone,
         "datacenters": {dc.name: {"context": dc.context, **_get_settings(dc)} for dc in federation.datacenters},
+        "sites": {each.name: {"via": each.hub} for each in federation.sites},
         "expose": [entry for each in federation.exposures if not each.release for entry in _get_entries(each)],
         "proxies": {str(each.place): proxy_settings.describe(each) for each in federation.proxies},
     }
@@ -127,11 +131,11 @@ def _get_entries(exposure: Exposure) -> Iterator[dict[str, Any]]:
     """Yield an exposure's entries in mesh.yaml, one for each external host."""
     jwt = exposure.jwt or Jwt("")
     for host in dict.fromkeys(source.host for source in exposure.sources):
-        names = [source.datacenter for source in exposure.sources if source.host == host]
+        alike = exposure.without_places(datacenters=[each.datacenter for each in exposure.sources if each.host != host])
         entry = {
-            "services": [f"{name}/{exposure.namespace}/{exposure.service}" for name in names],
-            "to": list(map(str, exposure.callers)),
-            "as": "" if exposure.hostname == exposure.service else exposure.hostname,
+            "services": list(alike.arguments),
+            "to": list(exposure.caller_names),
+            "as": "" if exposure.hostname == (exposure.offer or exposure.service) else exposure.hostname,
             "ports": [port.port for port in exposure.ports],
             "protocols": [f"{port.port}={port.protocol}" for port in exposure.ports],
             "host": host,

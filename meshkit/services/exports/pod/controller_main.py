@@ -37,11 +37,9 @@ from meshkit.services.exports.pod.export_documents import (
 from meshkit.services.exports.pod.export_reconciler import Reconciler
 from meshkit.services.exports.pod.watched_objects import WATCHES
 from meshkit.services.expose.planning.site_configs import ControllerSettings, create_digest
-from meshkit.services.expose.pod import denials
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, PROXY
+from meshkit.services.expose.pod.denial_reader import read_denials
 
 PATH = "/exports"
-DENIALS_URL = f"http://{PROXY}:{AGENT_PORT}{denials.PAGE}"
 MAX_BYTES = 2 << 20
 
 
@@ -223,11 +221,7 @@ class Controller:
             before[name].stop()
 
     def _read_denials(self) -> None:
-        """Read the denials from the shared proxies, because the controller has no access to Consul."""
-        response = pod_http.request(DENIALS_URL, limit=MAX_BYTES)
-        if response.status != HTTPStatus.OK:
-            raise ProgramError(f"the request to the shared proxies got HTTP status {response.status}")
-        found = tuple(denials.Denial(*each) for each in response.parse_object("the shared proxies")["denials"])
+        found = read_denials()
         if found != self._reconciler.denials:
             self._reconciler.denials = found
             self.changed.set()

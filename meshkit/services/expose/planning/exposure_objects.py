@@ -180,8 +180,8 @@ def _list_grants(site: Site, exposures: Sequence[Exposure]) -> Iterator[tuple[Se
             continue  # a rule without ports would open all ports
         if guests := each.list_guests(place):
             yield guests, ports
-        if each.allowed_ranges:
-            yield each.allowed_ranges, ports
+        if ranges := each.list_ranges(place):
+            yield ranges, ports
 
 
 def _collect(grants: Iterable[tuple[Sequence[str], list[int]]]) -> Access:

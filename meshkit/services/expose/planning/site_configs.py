@@ -128,7 +128,7 @@ def _list_admitted(called: Sequence[Exposure], place: Place) -> dict[str, list[s
     """Return the further namespaces and the ranges by exposure, unless they are those of ``View.list_admitted``."""
     found = {}
     for each in called:
-        admitted = [*each.list_guests(place), *each.allowed_ranges]
+        admitted = [*each.list_guests(place), *each.list_ranges(place)]
         if admitted != ([each.namespace] if each.is_shared else []) and not is_controller(each):
             found[each.full_name] = admitted
     return found

@@ -5,7 +5,7 @@ as an intention to ``*``, whose source is no service but encodes the denial. Eve
 a cluster that joins later, and backups contain them.
 
 Serving proxies refuse a denied identity. The callers of an export share one identity in each cluster, so there the
-controller also removes a denied namespace from the NetworkPolicy.
+controller also removes a denied namespace from the NetworkPolicy. Likewise, a hub's junction refuses a denied site.
 """
 
 from __future__ import annotations
@@ -20,14 +20,22 @@ ANY = "*"
 STORED_ANY = "_._"
 """Consul allows no asterisk within a name."""
 
+SITE_PREFIX = "_site/"
+"""Takes the place of the datacenter if the caller is a site. No datacenter's name has an underscore."""
+
 PAGE = "/denials"
-"""The agent's page from which a controller reads the denials."""
+"""The agent's page from which a controller or a junction reads the denials."""
 
 
 def create_identity(place: str) -> str:
     """Return the Consul service of the proxies in ``CLUSTER/NAMESPACE``. The hash keeps a-b/c and a/b-c apart."""
     stem = f"{IDENTITY_PREFIX}{place.replace('/', '-')}"[:52]
     return f"{stem}-{hashlib.sha256(place.encode()).hexdigest()[:10]}"
+
+
+def get_site_caller(site: str) -> str:
+    """Return a site's name as the caller of a denial."""
+    return SITE_PREFIX + site
 
 
 class Denial(NamedTuple):
@@ -40,6 +48,11 @@ class Denial(NamedTuple):
     def source(self) -> str:
         """Return the source of the intention that stores the denial."""
         return PREFIX + ".".join(STORED_ANY if each == ANY else each.replace("/", ".") for each in self)
+
+    @property
+    def names(self) -> tuple[str, str]:
+        """Return the arguments of ``meshkit deny``."""
+        return self.caller.removeprefix(SITE_PREFIX), self.service
 
     def matches(self, caller: str, service: str) -> bool:
         """Return whether the denial keeps a namespace from a Service."""

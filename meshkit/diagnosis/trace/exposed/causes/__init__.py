@@ -8,6 +8,7 @@ from meshkit.diagnosis.trace.exposed.causes import (
     import_causes,
     partial_fault_causes,
     proxy_causes,
+    site_causes,
     symptom_causes,
 )
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence
@@ -17,6 +18,7 @@ EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *PROXY_CAUSES,
     *import_causes.ROUTING,
     *import_causes.ACCESS,
+    *site_causes.SITES,
     *exposed_application_causes.FAILURES,
     *exposed_application_causes.DEGRADATION,
     *partial_fault_causes.CONNECTIONS,

@@ -288,7 +288,7 @@ def create_range_fix(path: ExposedPath, context: str, nodes: Sequence[str]) -> s
         return f"{advice}{where}: {command} {annotation}"
     if exposure.release:
         return f"{advice}. In app.yaml, set allowNamespaces, and allowRanges to {', '.join(ranges)}. Then deploy again"
-    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
+    services = " ".join(exposure.arguments)
     options = " ".join(f"--allow-range {each}" for each in ranges)
     return f"{advice}: meshkit expose create {services} --as {exposure.hostname} {options}"
 

@@ -41,6 +41,7 @@ from meshkit.diagnosis.trace.exposed.collect.exposure_survey import (
     read_gateways,
     read_proxies,
 )
+from meshkit.diagnosis.trace.exposed.collect.namespace_proxies import read_junction
 from meshkit.diagnosis.trace.exposed.exposed_evidence import (
     HOP_TESTS,
     NETWORK,
@@ -83,6 +84,7 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request
         # The proxies may have noticed an outage only during the request.
         again = zip(found, read_proxies(context, paths), strict=True)
         found = [replace(old, source=new.source, destination=new.destination) for old, new in again]
+    found = _test_sites(context, found)
     found = _connect_to_imports(context, found)
     found = read_gateways(context, found)
     found = read_pods(context, found)
@@ -198,6 +200,32 @@ def _needs_direct_calls(evidence: ExposedEvidence) -> bool:
     if evidence.path.port.protocol == "http":
         return evidence.is_slow or has_choice(evidence) or len(evidence.receivers) > 1
     return evidence.path.port.protocol == "tcp" and evidence.is_slow
+
+
+def _test_sites(context: Context, found: Paths) -> Paths:
+    """Let the sites at both ends answer now, and the serving ones connect to their application."""
+    first = found[0].path
+    calling = (
+        {first.caller: partial(read_junction, context, first.caller.datacenter, [first.site])} if first.site else {}
+    )
+    found = add_results(
+        found,
+        "answer of the calling site",
+        calling,
+        get_key=lambda path: path.caller,
+        store=lambda each, page: replace(each, source=replace(each.source, junction=page)),
+    )
+    paths = [each.path for each in found if each.path.serving_sites]
+    return add_results(
+        found,
+        "answers of the serving sites",
+        {
+            path: partial(read_junction, context, path.server.datacenter, path.serving_sites, [path.key])
+            for path in paths
+        },
+        get_key=lambda path: path,
+        store=lambda each, page: replace(each, destination=replace(each.destination, junction=page)),
+    )
 
 
 def _connect_to_imports(context: Context, found: Paths) -> Paths:

@@ -18,7 +18,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_value, is_ready
 from meshkit.base.model.exposure import Exposure
-from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.concurrent_calls import call_all, call_together
 from meshkit.diagnosis.trace.common.shared_evidence import DataSource, list_pods
 from meshkit.diagnosis.trace.exposed import exposed_findings
 from meshkit.diagnosis.trace.exposed.collect import namespace_proxies
@@ -34,16 +34,17 @@ from meshkit.services.expose.pod.proxy_names import UNREACHABLE
 from meshkit.services.expose.proxy_config import find_places
 from meshkit.services.expose.requests import record_reader
 from meshkit.services.expose.requests.recorded_requests import Record
+from meshkit.services.sites import junction_status
 
 
 def examine_exposures(context: Context, *, deep: bool = False) -> exposed_findings.ExposureSummary:
     """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
     exports = export_reader.read(context)
     context = exports.add_to(context)
-    found = read_paths(context)
+    found, sites = call_together(partial(read_paths, context), partial(junction_status.read_states, context))
     if deep:
         found = _read_applications(context, add_connections(context, found), lambda each: bool(each.affected))
-    examined = replace(exposed_findings.summarize(found), evidence=found if deep else (), exports=exports)
+    examined = replace(exposed_findings.summarize(found), evidence=found if deep else (), exports=exports, sites=sites)
     used = {place.datacenter for place in find_places(context.federation.all_exposures)}
     missing = used - {dc.name for dc in context.clusters}
     why = "this command doesn't read that datacenter"

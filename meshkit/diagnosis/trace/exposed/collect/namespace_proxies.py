@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError, UsageError
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
-from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.exposure import SITES_NAMESPACE, Exposure, Place
 from meshkit.base.model.federation_state import LostNode, merge_lost_nodes
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.concurrent_calls import PER_SERVER, Once, call_all, call_each
@@ -38,6 +38,9 @@ from meshkit.services.expose.pod.proxy_names import AGENT_PORT, IMPORT_LABEL, PR
 from meshkit.services.expose.pod.proxy_view import Json, View
 from meshkit.services.expose.pod.status_page import ProxyStatus
 from meshkit.services.expose.proxy_namespaces import read_absence
+from meshkit.services.sites import junction_status
+from meshkit.services.sites.junction_status import NoJunctionError
+from meshkit.services.sites.pod.site_contract import JunctionStatus
 
 READ_S = 10.0
 RELOAD_S = 1.0
@@ -75,6 +78,8 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
     if empty.config["exports"] or context.federation.is_shared(place):
         calls["intentions"] = partial(shared.intentions, dc.name)
         calls["catalog entry"] = partial(_read_instances, context, shared, empty)
+    if place.namespace == SITES_NAMESPACE:
+        calls["junction"] = partial(read_junction, context, dc.name)
     with_members = [each for each in context.federation.exposures if each.headless]
     if served := [each for each in with_members if place in each.servers]:
         calls["members"] = partial(_read_members, context, served)
@@ -101,8 +106,19 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
         records=found.get("DNS records", {}),
         instances=found.get("catalog entry"),
         rules=found.get("intentions"),
+        junction=found.get("junction"),
         unavailable={DataSource(f"{name} of namespace {place.namespace}", dc.name): errors[name] for name in errors},
     )
+
+
+def read_junction(
+    context: Context, hub: str, tested: Collection[str] = (), keys: Collection[str] = ()
+) -> JunctionStatus | NoJunctionError:
+    """Return a junction's page. That it has no pod is a finding, and no missing data."""
+    try:
+        return junction_status.read(context, hub, tested=tested, keys=keys)
+    except NoJunctionError as error:
+        return error
 
 
 def _read_instances(context: Context, shared: _ClusterReads, side: Proxies) -> Sequence[Instance]:

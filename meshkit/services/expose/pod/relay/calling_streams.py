@@ -17,7 +17,7 @@ import os
 import random
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -27,13 +27,13 @@ from meshkit.services.expose.pod.relay.calling_lanes import CallingLane
 from meshkit.services.expose.pod.relay.event_loop import Watch
 from meshkit.services.expose.pod.relay.flows import CallingFlow
 from meshkit.services.expose.pod.relay.frames import Hello, Reason, Request
-from meshkit.services.expose.pod.relay.lane_pools import Pool
+from meshkit.services.expose.pod.relay.lane_pools import Dial, Pool
 from meshkit.services.expose.pod.relay.lanes import Lane
 from meshkit.services.expose.pod.relay.relay_contract import (
     REFUSALS_SOCKET,
+    CallingSettings,
     Ending,
     ImportSettings,
-    Settings,
     create_proxy_header,
     get_identity,
 )
@@ -58,26 +58,26 @@ RETRIED = (Reason.BUSY, Reason.UNKNOWN_PORT, Reason.STOPPED)
 
 
 class Caller:
-    """The calling side of the relay. ``serve`` takes the other end of a lane to the relay itself."""
+    """The calling side of the relay."""
 
-    def __init__(self, state: RelayState, serve: Callable[[socket.socket], None]) -> None:
+    def __init__(self, state: RelayState, dial: Dial) -> None:
         self.state = state
         self.identity = ""
         self.imports: dict[str, ImportSettings] = {}
         self.pools: dict[str, Pool] = {}
         self.streams: set[CallingStream] = set()
         self.open_counts = Counter[tuple[str, str]]()
-        self._serve = serve
+        self._dial = dial
         self._limit = 0
 
-    def update(self, settings: Settings) -> None:
+    def update(self, settings: CallingSettings) -> None:
         """Apply new settings. The streams of a removed port or peer continue."""
         self.identity = get_identity(settings["spiffe_id"])
         self._limit = settings["connections"]
         self.imports = {each["key"]: each for each in settings["imports"]}
         for identity, peer in settings["peers"].items():
             if identity not in self.pools:
-                self.pools[identity] = Pool(self.state, peer, self._serve)
+                self.pools[identity] = Pool(self.state, peer, self._dial)
         for identity, pool in self.pools.items():
             pool.update(settings["peers"].get(identity) or pool.peer | {"is_used": False})
         for stream in list(self.streams):

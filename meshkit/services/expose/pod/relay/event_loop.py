@@ -199,6 +199,11 @@ def create_socket(address: Address | str, linger: bytes = GRACEFUL, *, is_distan
     return connection
 
 
+def create_placeholder() -> socket.socket:
+    """Return a socket that never connects. Nothing must wait for its events."""
+    return create_socket("")
+
+
 def connect(address: Address | str) -> socket.socket:
     """Return a socket that is connecting. If that fails, its first event and call show it."""
     connection = create_socket(address)

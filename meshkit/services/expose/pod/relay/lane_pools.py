@@ -70,12 +70,14 @@ class Waiter(Protocol):
         """Start without a lane."""
 
 
-class Pool:
-    """The lanes to one peer, for all its ports. ``serve`` takes the other end of a lane to the relay itself."""
+Dial = Callable[["Pool", list[str]], CallingLane | None]
+"""Starts a lane of a pool with these ALPN names. It returns None if the peer can't be dialed now."""
 
-    def __init__(
-        self, state: RelayState, peer: PeerSettings, serve: Callable[[socket.socket], None], pod: bytes = b""
-    ) -> None:
+
+class Pool:
+    """The lanes to one peer, for all its ports."""
+
+    def __init__(self, state: RelayState, peer: PeerSettings, dial: Dial, pod: bytes = b"") -> None:
         self.state = state
         self.peer = peer
         self.failures = 0
@@ -86,7 +88,7 @@ class Pool:
         self.known: dict[str, Hello] = {}
         """The relays that have greeted last, by their ALPN names."""
         self.lanes: set[CallingLane] = set()
-        self._serve = serve
+        self._start_lane = dial
         self._pod = pod
         self._pod_pools: dict[bytes, Pool] = {}
         self._dialing: set[CallingLane] = set()
@@ -105,7 +107,7 @@ class Pool:
     def get_pod_pool(self, pod: bytes) -> Pool:
         """Return the pool for the streams that must move to one of the peer's pods."""
         if pod not in self._pod_pools:
-            self._pod_pools[pod] = Pool(self.state, self.peer, self._serve, pod)
+            self._pod_pools[pod] = Pool(self.state, self.peer, self._start_lane, pod)
         return self._pod_pools[pod]
 
     def list_lanes(self) -> Iterator[CallingLane]:
@@ -168,6 +170,11 @@ class Pool:
             self._add_demand()
             self._fewest_idle = 0
             self.enqueue(stream)
+        self._fill()
+
+    def keep_warm(self) -> None:
+        """Keep a spare lane, as after a stream."""
+        self._warm_until = self.state.loop.now + WARM_S
         self._fill()
 
     def enqueue(self, stream: Waiter) -> None:
@@ -316,20 +323,27 @@ class Pool:
             self._dial()
 
     def _dial(self) -> None:
-        peer = self.peer
-        if not peer["server_name"]:
-            connection, other_end = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-            lane = CallingLane(self, connection, Cipher(peer["spiffe_id"]), "127.0.0.1")
-            self._serve(other_end)
-        elif peer["addresses"]:
-            host, port = random.choice(peer["addresses"])  # noqa: S311 - no secret
-            offers = [frames.ALPN, f"{POD_ALPN}{self._pod.hex()}"] if self._pod else [frames.ALPN, *self.known]
-            cipher = self.state.credentials.dial(peer["server_name"], offers)
-            lane = CallingLane(self, event_loop.connect((host, port)), cipher, host)
+        offers = [frames.ALPN, f"{POD_ALPN}{self._pod.hex()}"] if self._pod else [frames.ALPN, *self.known]
+        if lane := self._start_lane(self, offers):
+            self.lanes.add(lane)
+            self._dialing.add(lane)
         else:
             self._count_failure()
             self._timer.start(RETRY_S)
-            return
-        self.lanes.add(lane)
-        self._dialing.add(lane)
-        lane.flush()
+
+
+def dial_proxy(serve: Callable[[socket.socket], None], pool: Pool, offers: list[str]) -> CallingLane | None:
+    """Start a lane to a namespace's proxies. ``serve`` takes the other end of a lane to the relay itself."""
+    peer = pool.peer
+    if not peer["server_name"]:
+        connection, other_end = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        lane = CallingLane(pool, connection, Cipher(peer["spiffe_id"]), "127.0.0.1")
+        serve(other_end)
+    elif peer["addresses"]:
+        host, port = random.choice(peer["addresses"])  # noqa: S311 - no secret
+        cipher = pool.state.credentials.dial(peer["server_name"], offers)
+        lane = CallingLane(pool, event_loop.connect((host, port)), cipher, host)
+    else:
+        return None
+    lane.flush()
+    return lane

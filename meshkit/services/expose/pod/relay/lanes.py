@@ -69,6 +69,8 @@ class Lane(ABC):
         self.stream: Rider | None = None
         self.is_ready = False
         self.is_closed = False
+        self.tls_error = ""
+        """OpenSSL's name for the failure that has closed the lane."""
         self.born_at = state.loop.now
         self._state = state
         self._loop = state.loop
@@ -79,6 +81,16 @@ class Lane(ABC):
         self._unprompted = 0
         self._owner = ""
         state.memory.add(self._owner, LANE_BYTES)
+
+    def use_socket(self, connection: socket.socket, address: str) -> None:
+        """Replace the socket of ``event_loop.create_placeholder``, with which the lane has waited for this one."""
+        if self.is_closed:
+            connection.close()
+            return
+        self._watch.close()
+        self._watch = Watch(self._loop, connection, self)
+        self.address = address
+        self.flush()
 
     def send(self, kind: int, payload: bytes = b"") -> None:
         """Add a frame to the output. ``flush`` sends it."""
@@ -125,7 +137,8 @@ class Lane(ABC):
                 self._start()
             if self.is_ready and not self.is_closed:
                 self._receive_plain(plain)
-        except ssl.SSLError:
+        except ssl.SSLError as error:
+            self.tls_error = error.reason
             self.close()
         except ProtocolError as error:
             log_event("protocol_error", peer=self.cipher.peer, error=str(error))

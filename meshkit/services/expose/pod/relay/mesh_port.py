@@ -16,7 +16,7 @@ import hashlib
 import math
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from weakref import WeakSet
 
@@ -46,6 +46,9 @@ LANE_OFFER = bytes([len(frames.ALPN)]) + frames.ALPN.encode()
 POD_OFFER = re.compile(POD_ALPN.encode() + rb"([0-9a-f]{16})")
 RECORD_HEADER_BYTES = 5
 TLS_HANDSHAKE = 0x16
+
+Dispatch = Callable[[socket.socket, str, bytes], None]
+"""Takes a connection with its client's address and its first TLS record."""
 
 
 def get_pod_name(address: Address) -> bytes:
@@ -82,14 +85,14 @@ class MeshPort:
             self._retire_lanes()
         self.is_retiring = is_retiring
 
-    def accept(self, connection: socket.socket, address: str) -> None:
-        """Take a connection to the mesh port."""
+    def accept(self, connection: socket.socket, address: str, dispatch: Dispatch | None = None) -> None:
+        """Take a connection to the mesh port. ``dispatch`` replaces the usual choice of its destination."""
         state = self.server.state
         if state.memory.is_exhausted:
             state.ledger.events[MEMORY_REFUSAL] += 1
             connection.close()
         else:
-            Arrival(self, connection, address).on_events(READABLE)
+            Arrival(self, connection, address, dispatch).on_events(READABLE)
 
     def accept_own(self, connection: socket.socket) -> None:
         """Take the other end of a lane from this relay to itself."""
@@ -130,8 +133,9 @@ def _list_addresses(pairs: Iterable[Address]) -> list[Address]:
 class Arrival:
     """A connection whose destination is not known yet."""
 
-    def __init__(self, port: MeshPort, connection: socket.socket, address: str) -> None:
+    def __init__(self, port: MeshPort, connection: socket.socket, address: str, dispatch: Dispatch | None) -> None:
         self._port = port
+        self._other_dispatch = dispatch
         self._state = port.server.state
         self._address = address
         self._pod = get_pod_name(connection.getsockname())
@@ -161,6 +165,8 @@ class Arrival:
             self.close()
         elif len(self._first) < RECORD_HEADER_BYTES + length:
             self._watch.wait_for(READABLE)
+        elif self._other_dispatch:
+            self._other_dispatch(self._release(), self._address, self._first)
         else:
             self._dispatch()
 

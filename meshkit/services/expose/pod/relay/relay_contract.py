@@ -126,24 +126,34 @@ class ExportSettings(TypedDict):
     has_affinity: bool
 
 
-class Settings(TypedDict):
-    """Everything that the relay must know. ``siblings`` also has this pod, and the terminating ones."""
+class CallingSettings(TypedDict):
+    """What the calling side must know. ``peers`` are by identity."""
+
+    spiffe_id: str
+    connections: int
+    peers: dict[str, PeerSettings]
+    imports: list[ImportSettings]
+
+
+class ServingSettings(TypedDict):
+    """What the serving side must know."""
+
+    intentions: list[tuple[str, str]]
+    names: dict[str, str]
+    """The callers as ``CLUSTER/NAMESPACE``, by identity."""
+    exports: list[ExportSettings]
+
+
+class Settings(CallingSettings, ServingSettings):
+    """Everything that a proxy's relay must know. ``siblings`` also has this pod, and the terminating ones."""
 
     version: str
-    spiffe_id: str
     roots: str
     certificate_digest: str
     host: str
     mesh_port: int
     siblings: list[tuple[str, int]]
     ready_siblings: list[tuple[str, int]]
-    connections: int
-    intentions: list[tuple[str, str]]
-    names: dict[str, str]
-    """The callers as ``CLUSTER/NAMESPACE``, by identity."""
-    peers: dict[str, PeerSettings]
-    imports: list[ImportSettings]
-    exports: list[ExportSettings]
 
 
 class Status(TypedDict):

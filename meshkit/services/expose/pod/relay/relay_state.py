@@ -95,7 +95,8 @@ NOT_ACCEPTED = (Reason.NO_PODS, Reason.REFUSED, Reason.TIMEOUT)
 MEMORY_REFUSAL = "relay.downstream_cx_overload_reject"
 
 
-def _create_tally() -> Tally:
+def create_tally() -> Tally:
+    """Return the totals of a port without connections."""
     return Tally(requests=0, errors=0, resets=0, sent_bytes=0, received_bytes=0, open=0)
 
 
@@ -105,12 +106,12 @@ class Ledger:
     def __init__(self) -> None:
         self.events = Counter[str]()
         self.endings = deque[Ending](maxlen=MAX_ENDINGS)
-        self._tallies = defaultdict[str, Tally](_create_tally)
+        self._tallies = defaultdict[str, Tally](create_tally)
 
     def add(self, ending: Ending) -> None:
         """Count a connection that has ended."""
         self.endings.append(ending)
-        tally = self._tallies[_get_name(ending)]
+        tally = self._tallies[get_tally_name(ending)]
         _add_traffic(tally, ending, requests=1)
         if ending.reason:
             is_error = ending.reason != Reason.RESET if ending.side == "calling" else ending.reason in NOT_ACCEPTED
@@ -119,9 +120,9 @@ class Ledger:
 
     def read(self, open_connections: Iterable[Ending]) -> dict[str, Tally]:
         """Return the totals, including the connections that are still open."""
-        tallies = defaultdict(_create_tally, {name: each.copy() for name, each in self._tallies.items()})
+        tallies = defaultdict(create_tally, {name: each.copy() for name, each in self._tallies.items()})
         for each in open_connections:
-            tally = tallies[_get_name(each)]
+            tally = tallies[get_tally_name(each)]
             tally["open"] += 1
             _add_traffic(tally, each, requests=each.was_open)
         return tallies
@@ -135,7 +136,8 @@ class Ledger:
                 del self.events[event]
 
 
-def _get_name(ending: Ending) -> str:
+def get_tally_name(ending: Ending) -> str:
+    """Return the name under which a connection is counted."""
     return f"to.{ending.key}.{ending.datacenter}" if ending.side == "calling" else f"app.{ending.key}"
 
 

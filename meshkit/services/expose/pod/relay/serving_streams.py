@@ -21,7 +21,7 @@ from meshkit.services.expose.pod.relay.lanes import Lane
 from meshkit.services.expose.pod.relay.relay_contract import (
     STREAMS_SOCKET,
     Ending,
-    Settings,
+    ServingSettings,
     create_proxy_header,
     get_identity,
     get_permit,
@@ -53,7 +53,7 @@ class Server:
         self._intentions: list[tuple[str, str]] = []
         self._names: dict[str, str] = {}
 
-    def update(self, settings: Settings) -> None:
+    def update(self, settings: ServingSettings) -> None:
         """Apply new settings, and end the streams whose permission has changed."""
         self._intentions = settings["intentions"]
         self._names = settings["names"]

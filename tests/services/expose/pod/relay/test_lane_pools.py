@@ -1,11 +1,13 @@
 """Test how a pool follows the demand, with real lanes from a relay to itself."""
 
+from functools import partial
+
 import pytest
 
 from linux_only import needs_linux
 from meshkit.services.expose.pod.relay.calling_lanes import OVERLAP_S
 from meshkit.services.expose.pod.relay.event_loop import Timer
-from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, WARM_S, Pool
+from meshkit.services.expose.pod.relay.lane_pools import MAX_SPARES, WARM_S, Pool, dial_proxy
 from meshkit.services.expose.pod.relay.lanes import MAX_AGE_S
 from meshkit.services.expose.pod.relay.mesh_port import MeshPort
 from meshkit.services.expose.pod.relay.relay_state import RelayState
@@ -47,7 +49,7 @@ class Relay:
         self.state = RelayState(1 << 30)
         self.port = MeshPort(Server(self.state))
         self.port.update({"spiffe_id": OWN, "siblings": [], "ready_siblings": [], "exports": [], "intentions": []})
-        self.pool = Pool(self.state, PEER, self.port.accept_own)
+        self.pool = Pool(self.state, PEER, partial(dial_proxy, self.port.accept_own))
         self.pool.update(PEER)
         assert not self.pool.lanes
         self.burst(1)
