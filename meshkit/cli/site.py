@@ -25,7 +25,7 @@ Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the site.")]
 
 
 @app.callback()
-def site() -> None:
+def sites() -> None:
     """Connect a machine or a small cluster that can only dial out, such as one behind NAT or an HTTP proxy.
 
     \b
@@ -40,7 +40,7 @@ def site() -> None:
 
 @app.command()
 def add(
-    name: Name,
+    site: Name,
     *,
     via: Annotated[
         str,
@@ -67,11 +67,11 @@ def add(
       meshkit site add warehouse --replace    # after the file was lost or stolen
     """
     mesh = federation.mesh(yes=execution.yes, timeout=execution.timeout)
-    result = mesh.add_site(name, via=via, file=file, replace=replace, dry_run=execution.dry_run)
+    result = mesh.add_site(site, via=via, file=file, replace=replace, dry_run=execution.dry_run)
     if execution.dry_run or execution.output == "json":
         print_changes(execution, "", result)
         return
-    path = shlex.quote(file or f"{name}.site")
+    path = shlex.quote(file or f"{site}.site")
     console.say(f"copy {path} to the site, and start it there: meshkit site run {path}")  # stdout may be that file
 
 
@@ -179,7 +179,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
 
 
 @app.command()
-def remove(name: Name, *, execution: ExecutionOptions, federation: ExistingFederation) -> None:
+def remove(site: Name, *, execution: ExecutionOptions, federation: ExistingFederation) -> None:
     """Remove a site from the federation and from its exposures. Its connections end, and its file never works again.
 
     The site doesn't have to be online.
@@ -189,5 +189,5 @@ def remove(name: Name, *, execution: ExecutionOptions, federation: ExistingFeder
       meshkit site remove warehouse --dry-run
       meshkit site remove warehouse
     """
-    result = federation.mesh(yes=execution.yes, timeout=execution.timeout).remove_site(name, dry_run=execution.dry_run)
-    print_changes(execution, f"removed site {name}", result)
+    result = federation.mesh(yes=execution.yes, timeout=execution.timeout).remove_site(site, dry_run=execution.dry_run)
+    print_changes(execution, f"removed site {site}", result)

@@ -17,7 +17,7 @@ from meshkit.services.expose.pod.relay.frames import ProtocolError
 from meshkit.services.expose.pod.relay.lanes import Lane
 from meshkit.services.expose.pod.relay.relay_state import RelayState
 
-HANDSHAKE_S = 15.0
+HANDSHAKE_S = 8.0
 QUIET_S = 10.0
 SILENT_S = 3.0
 LOST_S = 10.0
