@@ -55,3 +55,10 @@ def test_bench_expose_measures_everyday_events(tmp_path):
         assert found["mesh"]["requests"] > found["mesh"]["failed"]
     assert all(figures["replaced_pods"]["bystanders"][route]["requests"] > 0 for route in ("mesh", "direct"))
     assert all(figures["replaced_pods"]["memory"][f"{side} envoy"]["ratio"] > 0 for side in ("calling", "serving"))
+
+
+@pytest.mark.lab
+def test_bench_expose_compares_site_with_ssh(tmp_path):
+    figures = run_benchmark("bench-expose", tmp_path, "sites")["sites"]
+    assert all(figures[way][what]["ratio"] > 0 for way in ("calls", "serves") for what in ("answer", "download"))
+    assert min(figures["idle"]["memory_mb"], figures["idle"]["mb_per_day"], figures["many"]["memory_mb"]) > 0

@@ -9,11 +9,11 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+from bench.nat_machines import NOBODY, open_machine
 from federation.mesh import wait_for
 from federation.test_wheel import ROOT, install
 from lab_clusters import LONGEST_S, pod, service, web
 from sites.loopback_hub import Process
-from sites.machines import NOBODY, open_machine
 from transcripts import rename
 
 from meshkit.lab import toolchain

@@ -47,7 +47,7 @@ def add(  # noqa: PLR0913 - the options of the command
         return _finish(opened, dry_run=dry_run)
     keys = site_keys.create()
     context = desired_sites.with_sites(opened, [replace(entry, key_id=keys.key_id)])
-    file = _create_file(context, entry, keys)
+    file = create_file(context, entry, keys)
     _note_restrictions(context, entry)
     written = StepResult("file", 0.0, (Change("replace" if stored else "create", f"{path} for site {name}"),))
     plan = runner.run_dry(context, STEPS)
@@ -82,7 +82,8 @@ def _read_own_file(context: Context, entry: SiteEntry, path: Path) -> SiteFile |
     raise UsageError(f"{path} already exists, and is no file of site {entry.name}", "choose another path with --file")
 
 
-def _create_file(context: Context, entry: SiteEntry, keys: KeyPairs) -> SiteFile:
+def create_file(context: Context, entry: SiteEntry, keys: KeyPairs) -> SiteFile:
+    """Return the content of a site's file. Raise MeshkitError if its hub's gateway has no address."""
     gateways = junction_installation.read_gateways(context)
     if entry.hub not in gateways:
         raise MeshkitError("can't read the mesh gateway's address", "find the cause: meshkit check", scope=entry.hub)

@@ -1,6 +1,7 @@
 """Download from download_server.py, verify the digest of each body, and print the results as JSON.
 
 ``ADDRESS ready`` waits for an answer, and ``ADDRESS download SECONDS`` runs one download.
+``ADDRESS answers COUNT`` times the first answers of new connections.
 ``ADDRESS mixed SECONDS`` sends small requests beside downloads.
 ``ADDRESS paused COUNT DIRECT_ADDRESS`` starts downloads without reading them. It prints a line when the server can't
 send any more, and reads the downloads when stdin ends.
@@ -19,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse
+from statistics import median
 from typing import Any
 
 TIMEOUT_S = 90.0
@@ -28,6 +30,7 @@ DOWNLOADS = 4
 SMALL_CLIENTS = 2
 WARM_UP_SHARE = 0.25
 STALL_S = 3.0
+ANSWER_PAUSE_S = 0.25
 FILL_S = 120.0
 """The longest time in which paused downloads fill the buffers on their path."""
 
@@ -115,6 +118,19 @@ def wait_for_answer(address: str) -> Json:
         time.sleep(0.2)
 
 
+def time_answers(address: str, count: str) -> Json:
+    """Return the median milliseconds from the start of a new connection to the end of its first answer."""
+    results = []
+    times = []
+    for _ in range(int(count)):
+        time.sleep(ANSWER_PAUSE_S)
+        began = time.monotonic()
+        with connect(address) as connection:
+            results.append(get(connection, "/small", close=True))
+        times.append(1000 * (time.monotonic() - began))
+    return summarize(results) | {"median_ms": median(times), "first_ms": times[0]}
+
+
 def download(address: str, seconds: str) -> Json:
     """Return the rate of one download, from the start of its connection to its last byte."""
     began = time.monotonic()
@@ -187,7 +203,13 @@ def pause(address: str, count: str, direct: str) -> Json:
     return summarize(results) | {"stalled": is_stalled}
 
 
-MODES: dict[str, Callable[..., Json]] = {"ready": wait_for_answer, "download": download, "mixed": mix, "paused": pause}
+MODES: dict[str, Callable[..., Json]] = {
+    "ready": wait_for_answer,
+    "answers": time_answers,
+    "download": download,
+    "mixed": mix,
+    "paused": pause,
+}
 
 if __name__ == "__main__":
     print(json.dumps(MODES[sys.argv[2]](sys.argv[1], *sys.argv[3:])))

@@ -56,6 +56,7 @@ FACTS = {
     "check --deep": lambda found: [each["code"] for each in found["issues"] if each["severity"] == "error"],
     "expose list": list_exposures,
     "expose proxies": list,
+    "site list": list,
     "traffic": lambda found: found["flows"],
     "traffic --requests": lambda found: [each["outcome"] for each in found["requests"]],
     TRACE: list_trace,

@@ -21,6 +21,9 @@ METHODS = {
     "traffic": ("Mesh.traffic",),
     "traffic --requests": ("Mesh.requests",),
     "traffic --requests --follow": ("Mesh.follow_requests",),
+    "site add": ("Mesh.add_site",),
+    "site list": ("Mesh.sites",),
+    "site remove": ("Mesh.remove_site",),
     "allow": ("Mesh.allow",),
     "deny": ("Mesh.deny", "Mesh.set_rule"),
     "intentions list": ("Mesh.grants", "Mesh.intentions"),
@@ -54,6 +57,7 @@ METHODS = {
 WITHOUT_METHOD = (
     "init",
     "render",
+    "site run",
     "failover",
     "dns",
     "ui",

@@ -109,3 +109,9 @@ def describe_offer(status: SiteStatus | None, offer: str) -> str:
     """Return READY, NOT_OFFERED, or why a site that is online can't connect to an offer."""
     found = status["report"]["offers"].get(offer) if status and status["report"] else None
     return found["failure"] or READY if found else NOT_OFFERED
+
+
+def suggest_listener(exposure: Exposure, port: int) -> str:
+    """Return the hint for an import whose address or name is taken on a site."""
+    option = f"--listen {exposure.hostname}:{port}=PORT"
+    return f"free the address or the name, or on a machine, restart meshkit site run with: {option}"

@@ -17,7 +17,7 @@ from meshkit.services.expose import exposure_verification
 from meshkit.services.expose.exposure_verification import TIMEOUT_S, Answer
 from meshkit.services.expose.pod.denials import Denial, get_site_caller
 from meshkit.services.sites import junction_status
-from meshkit.services.sites.junction_status import NOT_OFFERED, READY
+from meshkit.services.sites.junction_status import NOT_OFFERED, READY, suggest_listener
 from meshkit.services.sites.pod.site_contract import ONLINE, JunctionStatus, Outcome, SiteReport, SiteStatus
 
 TASK = "sites"
@@ -113,9 +113,3 @@ def _get_address(site: str, report: SiteReport, exposure: Exposure, port: Expose
             f"the exposure stays; {suggest_listener(exposure, port.port)}",
         )
     return found["address"]
-
-
-def suggest_listener(exposure: Exposure, port: int) -> str:
-    """Return the hint for an import whose address or name is taken on a site."""
-    option = f"--listen {exposure.hostname}:{port}=PORT"
-    return f"free the address or the name, or on a machine, restart meshkit site run with: {option}"

@@ -35,6 +35,8 @@ from meshkit.probes.plain.plain_agents import TemporaryAgents
 from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
 from meshkit.services.observer import observer_objects
+from meshkit.services.sites import junction_objects, site_units
+from meshkit.services.sites.pod.site_files import SiteFile, SiteOptions
 
 SOURCE = Path(meshkit.__file__).parent
 REGISTRY = "mirror.example"
@@ -42,6 +44,7 @@ IMAGE = f"{REGISTRY}/python:3.12"
 SECRETS = [{"name": "mirror-login"}]
 FEDERATION = replace(described(values={"global": {"imagePullSecrets": SECRETS}}), image_registry=REGISTRY)
 PRIMARY = FEDERATION.primary
+SITE = SiteFile("edge", "mesh", "aks", "0" * 16, "", (), "", "")
 SOURCE_POD = {
     "metadata": {"name": "web", "namespace": "shop", "labels": {"app": "web", "sidecar.istio.io/inject": "true"}},
     "spec": {"containers": [{"name": "main"}], "imagePullSecrets": SECRETS},
@@ -64,6 +67,7 @@ EXCEPTIONS = {
     "export DNS": {"user": "CoreDNS's image starts only with NET_BIND_SERVICE, although the user isn't root"},
     "temporary agent": PLAIN_AGENT,
     "temporary agent for paths": PLAIN_AGENT | NET_RAW,
+    "site": {"pull secrets": "the site's owner applies the objects, and can add some to their service account"},
     "shutdown delay": dict.fromkeys(("pull secrets", "meshes"), "the pod belongs to HashiCorp's chart"),
 }
 """The rules that a pod can't follow, with the reasons. A stand-in needs none: it has the source's pull secrets."""
@@ -172,6 +176,14 @@ BUILDERS = {
     "observer": (
         "services/observer/observer_objects.py",
         lambda: list_pods(list(observer_objects.create_all(FEDERATION, PRIMARY))),
+    ),
+    "junction": (
+        "services/sites/junction_objects.py",
+        lambda: list_pods(list(junction_objects.create_all(FEDERATION, PRIMARY))),
+    ),
+    "site": (
+        "services/sites/site_units.py",
+        lambda: list_pods(list(site_units.create_objects(SITE, SiteOptions(), IMAGE))),
     ),
     "export controller": (
         "services/exports/export_objects.py",

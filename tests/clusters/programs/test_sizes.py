@@ -16,6 +16,7 @@ from meshkit.mesh.keeper.keeper_program import KEEPER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
+from meshkit.services.sites import junction_objects
 
 USABLE = 0.75
 DATA_BYTES = 1 << 20
@@ -35,7 +36,8 @@ def test_program_leaves_room_in_config_map(program):
 def test_rendered_objects_leave_room_in_annotation_of_kubectl_apply():
     federation = described()
     proxies = proxy_objects.create_objects(federation, federation.primary, Place("aks", "shop"))
-    for each in (*proxies, *export_objects.create_all(federation, federation.primary)):
+    junction = junction_objects.create_all(federation, federation.primary)
+    for each in (*proxies, *junction, *export_objects.create_all(federation, federation.primary)):
         assert len(json.dumps(each)) < USABLE * ANNOTATION_BYTES, each["metadata"]["name"]
 
 

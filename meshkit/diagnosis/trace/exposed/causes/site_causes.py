@@ -6,7 +6,6 @@ offline is a problem only in a trace from that site, because laptops and stores 
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -15,9 +14,8 @@ from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.exposed.exposed_evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod.denials import Denial, get_site_caller
 from meshkit.services.expose.pod.proxy_names import REFUSED
-from meshkit.services.sites.junction_status import NOT_OFFERED, READY, NoJunctionError, describe_offer
+from meshkit.services.sites.junction_status import NOT_OFFERED, READY, NoJunctionError, describe_offer, suggest_listener
 from meshkit.services.sites.pod.site_contract import JUNCTION, OFFLINE, ONLINE, UNTESTED, JunctionStatus
-from meshkit.services.sites.site_verification import suggest_listener
 
 SITES = Causes[ExposedEvidence]("service")
 CALLING: Hop = "source sidecar"
@@ -169,7 +167,7 @@ def _detect_closed_listener(evidence: ExposedEvidence) -> Problems:
     hop=CALLING,
     symptom="the site's connections are reset",
     evidence="the hub's junction applies a denial that names the site",
-    fix="lift the denial if it is wrong: meshkit allow {rule}",
+    fix="lift the denial if it is wrong: meshkit allow {site} {service}",
     is_about_callers=True,
 )
 def _detect_denial(evidence: ExposedEvidence) -> Problems:
@@ -177,6 +175,5 @@ def _detect_denial(evidence: ExposedEvidence) -> Problems:
     page = _get_page(evidence.source)
     for denial in (Denial(*each) for each in (page["denials"] or () if page and path.site else ())):
         if denial.caller == get_site_caller(path.site) and denial.matches(denial.caller, path.exposure.target):
-            yield Problem(
-                f"site {path.site} is denied access to {path.address}", names={"rule": shlex.join(denial.names)}
-            )
+            names = {"site": path.site, "service": denial.service}
+            yield Problem(f"site {path.site} is denied access to {path.address}", names=names)
