@@ -10,7 +10,7 @@ pytestmark = pytest.mark.lab
 
 
 @pytest.fixture(scope="module")
-def warehouse(unfederated, federated):
+def warehouse(unfederated, federated):  # noqa: ARG001 - the module needs a federation of its own
     with Warehouse(federated) as made:
         made.install()
         made.connect()

@@ -22,7 +22,7 @@ NUMEROUS_KINDS = ("Namespace", "PersistentVolume")
 HELM_SELECTOR = "app.kubernetes.io/managed-by=Helm"
 RESERVED_SECRETS = re.compile(
     r"meshkit-(ca|ca-key|server-cert|gossip|state|proxy|(bootstrap|replication|agent|dns|mesh-gateway|probe)-token)"
-    r"|meshkit-future-certs|meshkit-proxy-cache|meshkit-observer|digits-mesh"
+    r"|meshkit-future-certs|meshkit-proxy-(cache|junction)|meshkit-observer|digits-mesh"
 )
 """The names of the Secrets that meshkit creates. A label alone isn't enough, because a user's copy has it too."""
 

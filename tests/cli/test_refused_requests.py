@@ -83,6 +83,7 @@ NO_VERDICT = ("expose list", "discover", "support-bundle", "ui")
 NOT_READING = re.compile(
     r"up|down|federate|render|drain|undrain|shift|allow|deny|capture|consul|upgrade|rotate|restore|recover|leave"
     r"|promote|destroy|demo|explain|version|(backup|ca|lab)( .*)?|deploy|expose|failover|dns|probe( schedule)?"
+    r"|site( add| remove)?"
     r"|.* (apply|rollback|delete|create|verify|set|enable|disable|run|matrix|bandwidth|watch|test|import)"
 )
 """The groups, and the commands that change something, start programs in pods, export keys or need no cluster."""
