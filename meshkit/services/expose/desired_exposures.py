@@ -146,7 +146,8 @@ def parse_request(context: Context, request: ExposeRequest, find_tagged: FindTag
     """Return an exposure with only the name and the clauses of a request, or raise UsageError."""
     serving, offer = exposed_sites.parse_offers(context.federation, request.services)
     if offer:
-        names, namespace = [each.hub for each in serving], SITES_NAMESPACE
+        names = [each.hub for each in serving]
+        namespace = SITES_NAMESPACE
         service = exposed_sites.get_service(request.name or offer)
     else:
         names, namespace, service = _parse_services(context, request.services)

@@ -137,7 +137,9 @@ def create_config(
 
 
 def _list_ports(exposure: Exposure, name: str, sites: list[str]) -> Iterator[SitePort]:
-    for port in exposure.ports if sites else ():
+    if not sites:
+        return
+    for port in exposure.ports:
         yield SitePort(
             key=exposure.get_key(port),
             name=name,

@@ -76,7 +76,8 @@ def read_states(context: Context) -> tuple[SiteState, ...]:
 
 def _describe(federation: Federation, entry: SiteEntry, pages: Pages, errors: Mapping[str, MeshkitError]) -> SiteState:
     status = pages[entry.hub]["sites"].get(entry.name) if entry.hub in pages else None
-    state = status["state"] if status else UNKNOWN if entry.key_id else NO_FILE
+    unlisted = UNKNOWN if entry.key_id else NO_FILE
+    state = status["state"] if status else unlisted
     error = ""
     if entry.hub in errors:
         error = errors[entry.hub].text

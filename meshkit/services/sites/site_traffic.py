@@ -24,7 +24,8 @@ def list_flows(exposures: Sequence[Exposure], first: Pages, last: Pages) -> Iter
             counts = [_find_counts(each.get(site.hub), site.name, key, is_calling=is_calling) for each in (first, last)]
             if counts[0] is None or counts[1] is None:
                 continue
-            before, after = first[site.hub], last[site.hub]
+            before = first[site.hub]
+            after = last[site.hub]
             is_restarted = before["started_at"] != after["started_at"]
             window = counts[1] if is_restarted else counts[1].subtract(counts[0])
             seconds = 0.0 if is_restarted else after["clock_s"] - before["clock_s"]

@@ -156,7 +156,7 @@ class Junction(RelayCore):
 
     def _create_exports(self, visitors: dict[str, Visitor]) -> Iterator[ExportSettings]:
         for port in self.config["called"]:
-            for name in filter(visitors.__contains__, port["sites"]):
+            for name in (each for each in port["sites"] if each in visitors):
                 caller = get_site_caller(name)
                 is_denied = self._denials is None or any(each.matches(caller, port["target"]) for each in self._denials)
                 yield ExportSettings(

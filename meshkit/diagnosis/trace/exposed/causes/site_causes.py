@@ -29,9 +29,11 @@ def _get_page(side: Proxies) -> JunctionStatus | None:
 def _list_states(evidence: ExposedEvidence) -> dict[str, str]:
     """Return OFFLINE or the result of ``describe_offer`` for each serving site, if the junction can be read."""
     page = _get_page(evidence.destination)
+    if not page:
+        return {}
     states = {}
-    for name in evidence.path.serving_sites if page else ():
-        status = page["sites"].get(name) if page else None
+    for name in evidence.path.serving_sites:
+        status = page["sites"].get(name)
         is_online = status and status["state"] == ONLINE
         states[name] = describe_offer(status, evidence.path.exposure.offer) if is_online else OFFLINE
     return states
@@ -173,7 +175,9 @@ def _detect_closed_listener(evidence: ExposedEvidence) -> Problems:
 def _detect_denial(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     page = _get_page(evidence.source)
-    for denial in (Denial(*each) for each in (page["denials"] or () if page and path.site else ())):
+    if not page or not path.site:
+        return
+    for denial in (Denial(*each) for each in page["denials"] or ()):
         if denial.caller == get_site_caller(path.site) and denial.matches(denial.caller, path.exposure.target):
             names = {"site": path.site, "service": denial.service}
             yield Problem(f"site {path.site} is denied access to {path.address}", names=names)
