@@ -52,8 +52,10 @@ class Warehouse(ExitStack):
     def create_namespace(self, context, name, *manifests):
         metadata = {"name": name, "labels": {"test": "sites"}}
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
-        account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
-        self.lab.apply(context, name, namespace, account, *manifests)
+        self.lab.apply(context, name, namespace)
+        self.lab.kubectl(context, "-n", name, "wait", "--for=create", "serviceaccount/default")
+        if manifests:
+            self.lab.apply(context, name, *manifests)
 
     def remove(self):
         for each in self.list_sites():

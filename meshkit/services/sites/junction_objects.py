@@ -19,7 +19,7 @@ from meshkit.services.exports import export_objects
 from meshkit.services.exports.export_objects import allow
 from meshkit.services.expose.planning.site_configs import create_digest
 from meshkit.services.expose.pod.denials import create_identity
-from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONFIG_KEY, DEFAULT_LIMITS, MESH_PORT
+from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONFIG_KEY, DEFAULT_LIMITS, GREETING_FILES, MESH_PORT
 from meshkit.services.expose.proxy_objects import create_placement
 from meshkit.services.sites.pod.site_contract import JUNCTION, JUNCTION_LABELS, JunctionConfig, KnownSite, SitePort
 
@@ -32,15 +32,16 @@ RELAY_FILES = (
     "meshkit/services/expose/pod/relay/*.py",
     *(
         f"meshkit/services/expose/pod/{name}.py"
-        for name in ("denials", "envoy_cancellations", "proxy_names", "proxy_view", "record_format")
+        for name in ("denial_reader", "denials", "envoy_cancellations", "proxy_names", "record_format", "timed_calls")
     ),
+    *GREETING_FILES,
 )
-"""The files that the programs of a junction and of a site share."""
+"""The files of both programs, that of a junction and that of a site."""
 
 PROGRAM = Program(
     name="junction",
     module="meshkit.services.sites.pod.junction_main",
-    files=(*RELAY_FILES, "meshkit/services/expose/pod/denial_reader.py"),
+    files=RELAY_FILES,
     is_updated_in_place=True,
     omits_docstrings=True,
 )

@@ -12,7 +12,6 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.programs import pod_specs
 from meshkit.clusters.programs.pod_program import Program
-from meshkit.services.expose.pod.proxy_names import GREETING_FILES
 from meshkit.services.sites.junction_objects import RELAY_FILES
 from meshkit.services.sites.pod.site_files import SiteFile, SiteOptions
 from meshkit.services.sites.pod.site_main import LABEL, get_object_name
@@ -40,7 +39,7 @@ WantedBy=default.target
 PROGRAM = Program(
     name="program",
     module="meshkit.services.sites.pod.site_main",
-    files=(*RELAY_FILES, "meshkit/services/expose/pod/timed_calls.py", *GREETING_FILES),
+    files=RELAY_FILES,
     is_updated_in_place=True,
     omits_docstrings=True,
 )

@@ -28,10 +28,13 @@ from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
+from meshkit.services.sites import junction_objects, site_units
 
 SMALL = [
     capture_container.PROGRAM,
     proxy_objects.PROGRAM,
+    junction_objects.PROGRAM,
+    site_units.PROGRAM,
     exposed_tracer.PROGRAM,
     source_access.PROGRAM,
     transfers.PROGRAM,

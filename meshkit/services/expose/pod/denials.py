@@ -33,6 +33,14 @@ def create_identity(place: str) -> str:
     return f"{stem}-{hashlib.sha256(place.encode()).hexdigest()[:10]}"
 
 
+def is_allowed(intentions: Iterable[tuple[str, str]], identity: str) -> bool:
+    """Return whether the first intention that matches a caller allows it."""
+    for source, action in intentions:
+        if source in (identity, "*"):
+            return action == "allow"
+    return False
+
+
 def get_site_caller(site: str) -> str:
     """Return a site's name as the caller of a denial."""
     return SITE_PREFIX + site

@@ -13,7 +13,7 @@ from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NotRequired, TypedDict, cast
 
-from meshkit.services.expose.pod.denials import Denial, find_denials
+from meshkit.services.expose.pod.denials import Denial, find_denials, is_allowed
 from meshkit.services.expose.pod.proxy_names import (
     ALL,
     DEFAULT_LIMITS,
@@ -454,14 +454,6 @@ class View:
         if export["host"]:
             return NO_HOST if export["key"] in self.failed_hosts else READY
         return READY if self.find_endpoints(export) else NO_PODS
-
-
-def is_allowed(intentions: Sequence[tuple[str, str]], identity: str) -> bool:
-    """Return whether the first intention that matches a caller allows it."""
-    for source, action in intentions:
-        if source in (identity, "*"):
-            return action == "allow"
-    return False
 
 
 def get_member_group(port: Import | Export) -> str:

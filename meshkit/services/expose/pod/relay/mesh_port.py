@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from weakref import WeakSet
 
-from meshkit.services.expose.pod.proxy_view import is_allowed
+from meshkit.services.expose.pod.denials import is_allowed
 from meshkit.services.expose.pod.relay import event_loop, frames, pipes, released_proxies
 from meshkit.services.expose.pod.relay.ciphers import RECORD_BYTES, Cipher
 from meshkit.services.expose.pod.relay.event_loop import READABLE, WRITABLE, Address, Timer, Watch

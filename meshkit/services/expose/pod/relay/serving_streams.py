@@ -11,7 +11,7 @@ import math
 import os
 import socket
 
-from meshkit.services.expose.pod.proxy_view import is_allowed
+from meshkit.services.expose.pod.denials import is_allowed
 from meshkit.services.expose.pod.relay import event_loop, frames
 from meshkit.services.expose.pod.relay.application_targets import Targets
 from meshkit.services.expose.pod.relay.event_loop import ABORTIVE, WRITABLE, Address, Watch
