@@ -136,7 +136,7 @@ def test_small_cluster_calls_by_name_and_gets_a_release_through_its_site(warehou
         warehouse.run(start)
 
     def call(namespace, name, host):
-        command = ("-n", namespace, "exec", name, "--", "wget", "-T", "3", "-qO-", f"http://{host}")
+        command = ("-n", namespace, "exec", name, "--", "curl", "-s", "-m", "3", f"http://{host}")
         return lab.kubectl(warehouse.aks, *command, check=False)
 
     wait_for(lambda: call("store", "till", "api") == "hello\n", "an answer in the small cluster")

@@ -113,6 +113,7 @@ TEXT = re.compile(
 SAFE = re.compile(r"\b(redact|shorten|hexdigest)\(|fingerprint|\.hex$|\.id$|sha256$|digest$")
 CUTS = re.compile(r"textwrap\.(shorten|wrap|fill)$")
 OTHER_CUTS = {
+    ("services/sites/pod/site_contract.py", "text"): "names, versions and errors of sockets from a link",
     ("base/config/wording.py", "lines"): "whole messages of errors, each of which is redacted already",
     (
         "clusters/backends/pod_channels.py",

@@ -10,6 +10,7 @@ import typer
 
 from compatibility.python_methods import METHODS
 from fakes import dns, read_only
+from fakes.junctions import FakeJunctions
 from fakes.proxies import FakeProxies
 from fakes.releases import FakeReleases
 from meshkit import Fleet, Mesh
@@ -27,6 +28,8 @@ CHANGING = {
     "expose create": ("eks/shop/backend --to aks/web",),
     "expose proxies": ("aks/web --set replicas=3", EXPOSE),
     "expose delete": ("backend", EXPOSE),
+    "site add": ("warehouse --via eks",),
+    "site remove": ("warehouse", "site add warehouse --via eks"),
     "drain": ("eks", EXPOSE),
     "undrain": ("eks", EXPOSE, "drain eks"),
     "shift": ("backend eks=100", EXPOSE),
@@ -62,7 +65,7 @@ READING = (
     *("discover", "init", "render", "status", "certificates", "explain", "support-bundle", "version"),
     *("deploy status", "deploy history", "expose list", "traffic", "intentions", "intentions list", "failover list"),
     *("dns status", "probe results", "probe schedule list", "probe schedule test", "lab status", "lab tools"),
-    *("backup create", "backup inspect", "ca export", "ca import", "probe import"),
+    *("backup create", "backup inspect", "ca export", "ca import", "probe import", "site list", "site run"),
 )
 """The commands that change no cluster."""
 
@@ -82,7 +85,7 @@ EXCEPTIONS = {
 
 AMBIGUOUS = {
     "--rate": "the lab uses the names of tc-netem, whose rate is a bandwidth",
-    "--via": "always selects how test traffic travels, but traces and probes have different ways",
+    "--via": "always selects how traffic travels, but traces, probes and sites have different ways",
     "--chart": "upgrade takes only a path, because a federation can't change its kind of chart",
     "--to": "always names the receiving clusters, but failover needs them as one ordered list",
 }
@@ -173,7 +176,7 @@ def test_dry_run_neither_writes_nor_locks_nor_asks(world, meshkit, monkeypatch, 
         FakeReleases(world, meshkit, monkeypatch, tmp_path)
     else:
         runner.run(world.context())
-        FakeProxies(world)
+        FakeJunctions(world, FakeProxies(world), monkeypatch)
     for cluster in world.clusters.values():
         cluster.loopback.common["/certs"] = '{"certificates": []}'
     if name.startswith("dns"):

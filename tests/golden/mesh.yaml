@@ -29,6 +29,9 @@ namespace: consul
 # Install the read-only roles for on-call engineers and teams, and the observer through which they read the mesh.
 # observer: true
 
+# Machines and clusters that can only dial out, each with the datacenter to which it connects.
+# sites: {warehouse: {via: aks}}
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {backend: nearest}
 

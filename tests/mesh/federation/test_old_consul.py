@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.exposure import Place
 from meshkit.base.model.federation import CONSUL_VERSION_LABEL
 from meshkit.clusters.backends.client_protocols import Member
 from meshkit.mesh.consul import capabilities, versions
@@ -90,9 +89,11 @@ def test_lab_can_change_only_its_patch_release():
 @pytest.mark.parametrize(("version", "writes"), [(OLD, 2), ("1.22.7", 1)])
 def test_proxies_are_registered_twice_only_if_gateways_can_miss_a_write(mesh, monkeypatch, version, writes):
     mesh.wan.versions["eks"] = version
-    consul = mesh.context().consul("eks")
+    context = mesh.context()
     written = []
+    consul = context.consul("eks")
     monkeypatch.setattr(consul, "register", written.append)
-    proxy_installation._register(consul, Place("eks", "shop"), "192.0.2.1")
+    monkeypatch.setattr(type(context), "consul", lambda *_: consul)
+    proxy_installation.register(context, "eks", "meshkit-ns-eks-shop", "192.0.2.1")
     assert len(set(map(str, written))) == len(written) == writes
     assert "Meta" not in written[-1]["Service"]
