@@ -89,11 +89,10 @@ def test_lab_can_change_only_its_patch_release():
 @pytest.mark.parametrize(("version", "writes"), [(OLD, 2), ("1.22.7", 1)])
 def test_proxies_are_registered_twice_only_if_gateways_can_miss_a_write(mesh, monkeypatch, version, writes):
     mesh.wan.versions["eks"] = version
-    context = mesh.context()
+    consul = mesh.context().consul("eks")
     written = []
-    consul = context.consul("eks")
     monkeypatch.setattr(consul, "register", written.append)
-    monkeypatch.setattr(type(context), "consul", lambda *_: consul)
+    context = replace(mesh.context(), consul=lambda _: consul)
     proxy_installation.register(context, "eks", "meshkit-ns-eks-shop", "192.0.2.1")
     assert len(set(map(str, written))) == len(written) == writes
     assert "Meta" not in written[-1]["Service"]
