@@ -159,7 +159,6 @@ def test_small_cluster_calls_by_name_and_gets_a_release_through_its_site(warehou
 def test_new_file_and_removal_end_open_streams(warehouse):
     stream = warehouse.open_stream()
     warehouse.run("meshkit site add warehouse --replace")
-    stream.stdin.write(b"stolen\n")
     assert stream.stdout.readline() == b""
     warehouse.site.wait_for_text("the hub doesn't know this file")
     warehouse.site.stop()

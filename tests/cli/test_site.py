@@ -176,7 +176,7 @@ def test_printed_mesh_yaml_keeps_the_site_and_its_key(exposed):
     before = list_keys(exposed), exposed.run("expose list -o json").out
     Path("mesh.yaml").write_text(printed := exposed.run("init").out)
     assert yaml.safe_load(printed)["sites"] == {"warehouse": {"via": "eks"}}
-    exposed.run("federate -f mesh.yaml --yes")
+    assert "changes these settings" not in exposed.run("federate -f mesh.yaml --yes").err
     assert list_keys(exposed) == before[0]
     assert len(json.loads(exposed.run("expose list -o json").out)) == len(json.loads(before[1]))
 

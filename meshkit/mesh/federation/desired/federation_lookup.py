@@ -388,6 +388,8 @@ UNCOMPARED = frozenset(
         "has_default_primary",
         "proxies",
         "proxy_entries",
+        "site_entries",
+        "sites",
     }
 )
 SECRET_FIELDS = {"values": "Helm values", "probe": "Helm values of the mesh probe"}
