@@ -1,6 +1,7 @@
 """Test that one bad gateway or proxy among several gets no calls."""
 
 import signal
+import socket
 from http.client import HTTPException
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from datapath.web_pods import get, run_pods
 from ports import reserve_port
 
 import meshkit
-from meshkit.services.expose.pod.proxy_names import DEFAULT_LIMITS
+from meshkit.services.expose.pod.proxy_names import DEFAULT_LIMITS, REFUSED
 
 CODE = Path(meshkit.__file__).parents[1]
 
@@ -71,6 +72,22 @@ def test_proxy_is_unready_only_while_a_sibling_works_better(tmp_path):
         mesh.targets["web"]["eks"] = pod.port
         mesh.apply()
         wait_for(lambda: is_ready(bad) and is_ready(good), "the return of both proxies")
+
+
+@pytest.mark.long
+def test_proxy_without_connections_learns_of_a_refusing_tcp_server(tmp_path):
+    """A caller's polls can reach one proxy, while all its connections go to the other one."""
+    with TwinMesh(tmp_path) as mesh:
+        with Server() as server:
+            port = mesh.expose("db", "tcp", eks=server.port, gke=server.port)
+            mesh.introduce_twins()
+
+        def list_failures():
+            return [each["failure"] for each in mesh.caller.read()["imports"][mesh.get_key("db")].values()]
+
+        assert list_failures() == ["", ""]
+        with socket.create_connection(("127.0.0.1", port)):
+            wait_for(lambda: list_failures() == [REFUSED] * 2, "the reports of both proxies")
 
 
 @pytest.mark.parametrize(("memory_bytes", "is_alive"), [(DEFAULT_LIMITS["memory_bytes"], True), (1 << 20, False)])

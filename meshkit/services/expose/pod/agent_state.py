@@ -77,6 +77,8 @@ class Snapshot:
     undelivered: Mapping[str, int] = field(default_factory=dict)
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
+    doubted: Sequence[str] = ()
+    """The exports to whose application a sibling can't connect, until the next round of tests."""
     pods: Mapping[str, str] = field(default_factory=dict)
     """The pods that the proxy may read as ``NAMESPACE/NAME``, by address."""
     guests: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -138,6 +140,7 @@ class Observations(TypedDict, total=False):
     stalls: Mapping[str, Mapping[str, int]]
     undelivered: Mapping[str, int]
     connected_at: Mapping[str, float]
+    doubted: Sequence[str]
     pods: Mapping[str, str]
     guests: Mapping[str, Sequence[str]]
     relay_fault: str

@@ -334,7 +334,9 @@ class PageServer(Server):
             routes.append(names | {"served_by": served_by, "unreachable": unreachable})
         return create_json_page({"routes": routes})
 
-    def _get_reach(self, _query: Query) -> Page:
+    def _get_reach(self, query: Query) -> Page:
+        if keys := query.get("fails", "").split():
+            self.agent.state.record(doubted=keys)
         return create_json_page(withdrawal.describe_reach(self.agent.state.get()))
 
     def _get_denials(self, _query: Query) -> Page:

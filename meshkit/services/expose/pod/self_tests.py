@@ -1,8 +1,9 @@
 """Test the names that callers use, the applications and the external hosts, also while there is no traffic.
 
-No test sends a request. Servers on TCP ports may log or count connections, so they get one only after Envoy's failed,
-and one before callers move to them from another datacenter. For the same reason, only the external hosts that have an
-alternative are checked. A test leaves a server that speaks first as its protocol expects.
+No test sends a request. Servers on TCP ports may log or count connections, so they get one only after a connection of
+this proxy or of a sibling has failed, and one before callers move to them from another datacenter. For the same reason,
+only the external hosts that have an alternative are checked. A test leaves a server that speaks first as its protocol
+expects.
 
 The results reach the callers' proxies with their polls, which then prefer other datacenters.
 """
@@ -115,6 +116,8 @@ class ApplicationTester:
         suspects = {key for key, count in counts.items() if count > self._tested_connections.get(key, 0)}
         suspects |= self._tests.doubts.keys()
         suspects |= {each["key"] for each in view.exports if view.awaits_test(each)}
+        suspects |= {key for key in snapshot.doubted if not self._has_just_connected(key)}
+        self._state.record(doubted=())
         self._tested_connections = counts
         states = {each["key"]: view.get_state(each) for each in view.exports}
         tests: dict[str, Test] = {}
@@ -130,6 +133,9 @@ class ApplicationTester:
         }
         self._state.update_view(failures=failures, tested=frozenset({*self._successes, *failures}))
         self._state.record(connected_at={key: each.at for key, each in self._successes.items()})
+
+    def _has_just_connected(self, key: str) -> bool:
+        return key in self._successes and time.monotonic() - self._successes[key].at < INTERVAL_S
 
     def _test(self, view: View, export: Export) -> str:
         """Return why no pod accepts a connection. Envoy tries other pods too, so one that accepts is enough."""

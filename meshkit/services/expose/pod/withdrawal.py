@@ -1,6 +1,9 @@
 """Make a proxy unready while it fails where a sibling works. Services then lead callers and gateways to the siblings.
 
 A fault that all proxies share withdraws none of them, and neither do different faults in different proxies.
+
+A proxy names its failing applications when it asks, so that its siblings test them too. A caller may send all its
+connections to one proxy and its polls to another one, and would otherwise never fail over.
 """
 
 from __future__ import annotations
@@ -10,7 +13,9 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from http import HTTPStatus
+from itertools import islice
 from typing import TypedDict
+from urllib.parse import urlencode
 
 from meshkit.base.pod import pod_http
 from meshkit.base.pod.log import RequestError
@@ -19,6 +24,7 @@ from meshkit.services.expose.pod.agent_state import SharedState, Snapshot
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
 from meshkit.services.expose.pod.proxy_view import Address
 from meshkit.services.expose.pod.relay import relay_contract
+from meshkit.services.expose.pod.self_tests import URGENT_TESTS
 
 PAGE = "/reach"
 ENVOY = "envoy"
@@ -121,9 +127,10 @@ def _test_envoy() -> str:
 
 def _read_siblings(snapshot: Snapshot) -> Iterator[Reach]:
     """Yield the pages of ready proxies, which may include this one."""
+    query = urlencode({"fails": " ".join(islice(snapshot.view.failures, URGENT_TESTS))})
     for address in list_agents(snapshot)[:MAX_SIBLINGS]:
         with suppress(RequestError):
-            if page := _get(address, PAGE):
+            if page := _get(address, f"{PAGE}?{query}"):
                 yield json.loads(page)
 
 

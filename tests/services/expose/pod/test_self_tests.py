@@ -69,6 +69,17 @@ def test_tcp_port_gets_connections_only_after_envoy_has_failed(server):
     assert (state.get().view.failures, count_connections(server)) == ({}, 1)
 
 
+def test_doubts_of_siblings_cause_one_connection_in_each_interval(server, monkeypatch):
+    monkeypatch.setattr(self_tests, "INTERVAL_S", 3600)
+    state = create_state(server, "tcp")
+    tester = self_tests.ApplicationTester(state)
+    server.listen()
+    for _ in range(3):
+        state.record(doubted=["web.80", "unknown.80"])
+        tester()
+    assert count_connections(server) == 1
+
+
 def test_name_is_resolved_only_while_its_service_leads_to_the_proxies(monkeypatch):
     names = []
 
