@@ -169,6 +169,8 @@ def delete(  # noqa: PLR0913 - the options of the command
     serving, clusters = exposed_sites.split_sites(context.federation, sources)
     calling, places = exposed_sites.split_sites(context.federation, to)
     sites = [*(Clause("from", each.name) for each in serving), *(Clause("to", each.name) for each in calling)]
+    for each in clusters:
+        exposed_sites.explain_name(context.federation, each)
     datacenters = [find_datacenter(context, each).name for each in clusters]
     callers = [each for text in places for each in desired_exposures.parse_callers(context, text, old.namespace, find)]
     leaving = datacenters if sources or to or guests else old.datacenters

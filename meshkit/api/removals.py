@@ -60,6 +60,7 @@ def destroy(
     backups = _describe_backups(context)
     local = [SECRETS, *backups] if shown else backups
     changes = [Change("delete", f"{what} on this machine", why="can't be undone") for what in local]
+    changes += [Change("delete", f"site {each.name}") for each in context.federation.sites if each.hub in names]
     services = _plan_services(context, removed, dry_run=dry_run)
     result = Result(context.federation, (*create_plan(removed, deletions, changes), services), datacenters=names)
     ending = hand_backs.find_second_primaries(context.limit_to(*removed), context.federation.exposures, ())

@@ -38,12 +38,15 @@ def add(  # noqa: PLR0913 - the options of the command
     caller: Caller, opened: Context, name: str, *, via: str, path: Path, replaces: bool, dry_run: bool
 ) -> Result:
     """Add a site and write its file, or give it a new file."""
+    if replaces:
+        desired_sites.find(opened.federation, name)
     entry = desired_sites.check(opened, name, via)
     stored = _read_own_file(opened, entry, path)
     if entry.key_id and not replaces:
         if not stored or stored.key_id != entry.key_id:
             hint = f"to end the access of that file and write a new one, run: meshkit site add {name} --replace"
             raise UsageError(f"site {name} already has a file", hint)
+        caller.say(f"site {name} already exists, and {path} stays as it is")
         return _finish(opened, dry_run=dry_run)
     keys = site_keys.create()
     context = desired_sites.with_sites(opened, [replace(entry, key_id=keys.key_id)])

@@ -24,9 +24,15 @@ def as_row(site: SiteState) -> tuple[str, ...]:
         site.hub,
         site.state,
         format_time(site.since) if site.since else NOTHING,
-        ", ".join(f"{name} at {address}" if address else name for name, address in site.imports.items()) or NOTHING,
+        ", ".join(_describe_import(site, name) for name in site.imports) or NOTHING,
         ", ".join(f"{name} ({state})" for name, state in site.offers.items()) or NOTHING,
     )
+
+
+def _describe_import(site: SiteState, name: str) -> str:
+    if failure := site.import_failures.get(name):
+        return f"{name} ({failure})"
+    return f"{name} at {site.imports[name]}" if site.imports[name] else name
 
 
 def as_json(site: SiteState) -> dict[str, Any]:

@@ -104,6 +104,11 @@ def test_failed_replacement_keeps_the_working_file(hub, monkeypatch):
         ("expose warehouse/scanner --to aks/web", "doesn't offer scanner; it offers printer"),
         ("expose warehouse/printer eks/shop/backend --to aks/web", "but not both"),
         (f"expose warehouse/printer --to aks/{SITES_NAMESPACE}", "expected a site"),
+        ("expose warehouse/printer --to aks", "--to aks/shop"),
+        ("site add factory --replace --yes", "unknown site"),
+        ("drain warehouse", "use its hub eks"),
+        ("deny warehous shop/backend", "use warehouse"),
+        ("expose delete api --from warehous", "use warehouse"),
     ],
 )
 def test_bad_input_changes_nothing(hub, line, expected):
@@ -137,6 +142,7 @@ def test_trace_and_status_name_the_cause(exposed, offers, to_printer, from_site)
 def test_trace_names_a_taken_port_and_a_missing_junction(exposed):
     exposed.junctions.taken.add("warehouse")
     assert exposed.trace(FROM_SITE, 1) == ("broken", "site_cannot_listen")
+    assert "api:8080 (Address already in use)" in exposed.run("site list").out
     exposed.eks.delete(Ref("Deployment", JUNCTION, SITES_NAMESPACE))
     assert [exposed.trace(each, 1)[1] for each in (TO_PRINTER, FROM_SITE)] == ["junction_not_ready"] * 2
 
@@ -155,10 +161,28 @@ def test_second_site_makes_the_first_one_a_warning(exposed):
     assert list_problems(exposed) == [("site_offline", "warning")]
 
 
+def test_offer_names_its_exposure_only_while_one_site_serves_it(exposed):
+    exposed.run("expose verify warehouse/printer")
+    assert "site warehouse is online" in exposed.run(f"trace {TO_PRINTER}").out
+    exposed.run("site add factory --via aks")
+    exposed.junctions.offers["factory"] = {"printer": ""}
+    exposed.run("expose factory/printer --to aks/web")
+    assert "use printer, which stands for all sites" in exposed.run("expose delete warehouse/printer --yes", 2).err
+    assert "use its hub eks" in exposed.run("shift printer warehouse=1", 2).err
+    assert "meshkit trace aks/web factory/printer:9100" in exposed.run(f"trace {TO_PRINTER}").out
+    exposed.run("trace aks/web factory/printer:9100")
+
+
+@pytest.mark.parametrize("line", ["destroy", "leave eks"])
+def test_removal_of_the_hub_names_the_site(exposed, line):
+    assert "site warehouse" in exposed.run(f"{line} --dry-run").out
+
+
 def test_denial_names_only_the_site(exposed):
     exposed.run("deny warehouse shop/backend")
     assert exposed.trace(FROM_SITE, 1) == ("broken", "site_denied")
     assert exposed.trace() == ("healthy", None)
+    assert "api:8080 (denied)" in exposed.run("site list").out
     exposed.run("allow warehouse shop/backend")
     assert exposed.trace(FROM_SITE) == ("healthy", None)
 

@@ -377,6 +377,8 @@ class SiteState:
     """The version of meshkit on the site."""
     imports: Mapping[str, str] = field(default_factory=dict)
     """The address on the site for each ``NAME:PORT`` that it may call. It is empty until the site listens."""
+    import_failures: Mapping[str, str] = field(default_factory=dict)
+    """``denied``, or why the site can't listen, for each import that it can't use."""
     offers: Mapping[str, str] = field(default_factory=dict)
     """``ready``, ``not exposed``, ``not offered`` or a failure, for each offer that the site or an exposure names."""
     error: str = ""

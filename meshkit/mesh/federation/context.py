@@ -147,6 +147,8 @@ class Context(Session[Datacenter]):
 def find_datacenter(context: Context, name: str) -> Datacenter:
     """Return a datacenter by name, or raise UsageError with a suggestion."""
     found = {dc.name: dc for dc in context.federation.datacenters}
+    if site := context.federation.find_site(name):
+        raise UsageError(f"expected a datacenter, but {name} is a site", f"use its hub {site.hub}, for all sites there")
     if name not in found:
         near = " or ".join(find_closest(name, found))
         hint = f"use {near}" if near else f"use one of these datacenters: {', '.join(found)}"

@@ -18,6 +18,7 @@ from meshkit.mesh.consul.config_entries import ANY
 from meshkit.mesh.consul.consul_names import SERVICE_NAME
 from meshkit.mesh.federation.user_intentions import validate_service_name
 from meshkit.services.access.access_reader import Access
+from meshkit.services.expose import exposed_sites
 from meshkit.services.expose.access_rules import find_place
 from meshkit.services.expose.desired_exposures import LABEL
 from meshkit.services.expose.planning.site_configs import get_identity
@@ -65,6 +66,8 @@ def resolve(access: Access, source: str, destination: str, sidecars: Collection[
         return rule
     caller = _parse_place(access, source)
     if not caller:
+        if "/" in destination:
+            exposed_sites.explain_name(access.federation, source)
         validate_service_name(source)
     service = _find_service(access, destination) if caller or source == ANY else ""
     if service or (caller and destination == ANY):

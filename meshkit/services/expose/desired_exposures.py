@@ -153,6 +153,10 @@ def parse_request(context: Context, request: ExposeRequest, find_tagged: FindTag
         names, namespace, service = _parse_services(context, request.services)
     calling, texts = exposed_sites.split_sites(context.federation, request.to)
     callers = [place for text in texts for place in parse_callers(context, text, namespace, find_tagged)]
+    for text in (each for each in texts if offer and "/" not in each):
+        raise UsageError(
+            "an offer has no namespace, so --to needs one", f"add the caller's namespace: --to {text}/shop"
+        )
     exposed_sites.refuse_own_namespace(callers if offer else [*callers, Place(names[0], namespace)])
     return Exposure(
         check_name(request.name or offer or service),
@@ -169,13 +173,14 @@ def parse_request(context: Context, request: ExposeRequest, find_tagged: FindTag
 
 
 def search(federation: Federation, text: str) -> Exposure | None:
-    """Return the exposure ``[NAMESPACE/]NAME``, if it exists. Raise UsageError if several have that name."""
+    """Return the exposure ``[NAMESPACE/]NAME`` or ``SITE/OFFER``, if it exists. Raise UsageError if several match."""
     namespace, slash, name = text.rpartition("/")
     found = [each for each in federation.services if each.has_name(name) and (each.namespace == namespace or not slash)]
     found = [
         each for each in found if not each.is_shared
     ] or found  # a team's export must not change a command's effect
     found = [each for each in found if each.full_name == text] or found
+    found = found or [each for each in federation.exposures if each.offer and each.arguments == (text,)]
     if len(found) > 1:
         raise UsageError(
             f"several exposures have the name {name}",
@@ -191,6 +196,9 @@ def find(federation: Federation, text: str) -> Exposure:
     if text.count("/") > 1 and (found := search(federation, text.partition("/")[2])):
         hint = f"use {found.full_name}, which stands for all clusters that serve it"
         raise UsageError(f"{text}: expected the name of an exposure, without a cluster", hint)
+    for each in (each for each in federation.exposures if each.offer and text in each.arguments):
+        hint = f"use {get_label(federation, each)}, which stands for all sites that serve it"
+        raise UsageError(f"{text}: expected the name of an exposure, without a site", hint)
     if federation.service_exports and not federation.exports:  # commands that change exposures don't read them
         hint = "test a ServiceExport with meshkit trace, or delete it with kubectl. List all: meshkit expose list"
         raise UsageError(f"{text}: meshkit expose has not created an exposure with this name", hint)

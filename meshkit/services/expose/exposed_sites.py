@@ -59,7 +59,7 @@ def explain_name(federation: Federation, name: str) -> None:
 def refuse_own_namespace(places: Iterable[Place]) -> None:
     """Raise UsageError if one of the user's namespaces is that of the sites."""
     if any(each.namespace == SITES_NAMESPACE for each in places):
-        text = f"expected a site, or another namespace than {SITES_NAMESPACE}"
+        text = f"expected a site, or a namespace of your own instead of {SITES_NAMESPACE}"
         raise UsageError(text, f"name the caller's namespace, as in: {EXAMPLE}")
 
 

@@ -21,7 +21,7 @@ from functools import partial
 from meshkit.base.errors import DeadlineError, MeshkitError, NotFoundError
 from meshkit.base.events import Finished, Note, Started
 from meshkit.base.kubernetes import get_value, is_ready, kubectl
-from meshkit.base.model.exposure import ExposedPort, Exposure, Place, split_all
+from meshkit.base.model.exposure import SITES_NAMESPACE, ExposedPort, Exposure, Place, split_all
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.protocols.protocol_catalog import RISKS
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
@@ -110,7 +110,7 @@ def verify(context: Context, exposed: Sequence[Exposure], *, all_members: bool =
         for answer in answers:
             context.observe(Note(f"got an answer from {answer.name}:{answer.port}", answer.caller))
         proxy_namespaces.raise_all(errors)
-    answered = ", ".join(sorted({each.caller for each in answers}))
+    answered = ", ".join(sorted({each.caller.replace(f"/{SITES_NAMESPACE}", " for its sites") for each in answers}))
     silence = "no member answers yet" if called else "all callers are denied"
     text = f"got answers in {answered}" if answers else silence
     context.observe(Finished(TASK, context.clock.monotonic() - began, text=text))

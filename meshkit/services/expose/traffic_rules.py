@@ -194,6 +194,8 @@ def check_weights(exposure: Exposure, weights: Mapping[str, int], label: str) ->
     if exposure.headless:
         text = f"weights don't apply to {label}, because a member's name leads only to that member"
         raise UsageError(text, "move the clients with the database's own tools")
+    for site in (each for each in exposure.serving_sites if each.name in weights):
+        raise UsageError(f"weights apply to hubs, and not to the site {site.name}", f"use its hub {site.hub}")
     for name in weights.keys() - known:
         raise UsageError(f"{name} doesn't serve {label}", hint=f"use these datacenters: {', '.join(known)}")
     are_in_range = all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())

@@ -17,15 +17,13 @@ from meshkit.services.expose.exposed_sites import NAME_RULE, OFFER
 MAX_SITES = 200
 """A limit that keeps the sites' certificates below the size limit of the state's Secret."""
 
-EXAMPLE = "meshkit site add warehouse --via eks"
-
 
 def find(federation: Federation, name: str) -> SiteEntry:
     """Return a site, or raise UsageError."""
     if found := federation.find_site(name):
         return found
     if not federation.sites:
-        raise UsageError(f"federation {federation.name} has no sites", f"add one, as in: {EXAMPLE}")
+        raise UsageError(f"federation {federation.name} has no sites", "list its exposures: meshkit expose list")
     known = [each.name for each in federation.sites]
     raise UsageError(f"{name}: {describe_unknown(name, known, 'site')}", "list the sites: meshkit site list")
 

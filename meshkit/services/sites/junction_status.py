@@ -15,7 +15,16 @@ from meshkit.base.model.federation_state import SiteState
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
-from meshkit.services.sites.pod.site_contract import JUNCTION, JUNCTION_SELECTOR, ONLINE, JunctionStatus, SiteStatus
+from meshkit.services.expose.pod.denials import Denial, get_site_caller
+from meshkit.services.expose.pod.proxy_names import DENIED
+from meshkit.services.sites.pod.site_contract import (
+    JUNCTION,
+    JUNCTION_SELECTOR,
+    ONLINE,
+    JunctionStatus,
+    Outcome,
+    SiteStatus,
+)
 
 NO_FILE = "no file"
 UNKNOWN = "unknown"
@@ -94,16 +103,36 @@ def _describe(federation: Federation, entry: SiteEntry, pages: Pages, errors: Ma
         since=status["since"] or None if status else None,
         version=status["report"]["meshkit"] if status and status["report"] else "",
         imports=dict(pair for each in called for pair in _list_imports(each, status)),
+        import_failures=dict(
+            pair for each in called for pair in _list_failures(each, entry.name, pages.get(entry.hub))
+        ),
         offers=dict(sorted((dict.fromkeys(offered, NOT_EXPOSED) | offers).items())),
         error=error if state == UNKNOWN else "",
     )
 
 
 def _list_imports(exposure: Exposure, status: SiteStatus | None) -> Iterator[tuple[str, str]]:
-    listeners = status["report"]["listeners"] if status and status["report"] and status["state"] == ONLINE else {}
     for port in exposure.ports:
-        found = listeners.get(exposure.get_key(port))
+        found = _get_listeners(status).get(exposure.get_key(port))
         yield f"{exposure.hostname}:{port.port}", found["address"] if found and not found["failure"] else ""
+
+
+def _list_failures(exposure: Exposure, site: str, page: JunctionStatus | None) -> Iterator[tuple[str, str]]:
+    if not page:
+        return
+    for port in exposure.ports:
+        found = _get_listeners(page["sites"].get(site)).get(exposure.get_key(port))
+        if failure := DENIED if is_denied(page, site, exposure) else found and found["failure"]:
+            yield f"{exposure.hostname}:{port.port}", failure
+
+
+def _get_listeners(status: SiteStatus | None) -> Mapping[str, Outcome]:
+    return status["report"]["listeners"] if status and status["report"] and status["state"] == ONLINE else {}
+
+
+def is_denied(page: JunctionStatus, site: str, exposure: Exposure) -> bool:
+    """Return whether a junction applies a denial that keeps a site from an exposure."""
+    return any(Denial(*each).matches(get_site_caller(site), exposure.target) for each in page["denials"] or ())
 
 
 def describe_offer(status: SiteStatus | None, offer: str) -> str:

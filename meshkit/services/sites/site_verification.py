@@ -15,7 +15,6 @@ from meshkit.base.model.exposure import ExposedPort, Exposure, Place
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import exposure_verification
 from meshkit.services.expose.exposure_verification import TIMEOUT_S, Answer
-from meshkit.services.expose.pod.denials import Denial, get_site_caller
 from meshkit.services.sites import junction_status
 from meshkit.services.sites.junction_status import NOT_OFFERED, READY, suggest_listener
 from meshkit.services.sites.pod.site_contract import ONLINE, JunctionStatus, Outcome, SiteReport, SiteStatus
@@ -91,17 +90,13 @@ def _follow_answers(context: Context, exposure: Exposure, answers: Sequence[Answ
         page = _read_current(context, exposure, place, are_calling=True)
         for name in exposure.list_calling_sites(place):
             status = _find_online(page, name)
-            if _is_denied(page, name, exposure):
+            if junction_status.is_denied(page, name, exposure):
                 context.observe(Note(f"stays denied for {exposure.target}; list the rule: meshkit intentions", name))
             elif status and (report := status["report"]):
                 for port in exposure.ports:
                     yield replace(own[port.port], caller=name, address=_get_address(name, report, exposure, port))
             else:
                 context.observe(Note(f"site {name} is offline, and can call {exposure.hostname} once it connects"))
-
-
-def _is_denied(page: JunctionStatus, site: str, exposure: Exposure) -> bool:
-    return any(Denial(*each).matches(get_site_caller(site), exposure.target) for each in page["denials"] or ())
 
 
 def _get_address(site: str, report: SiteReport, exposure: Exposure, port: ExposedPort) -> str:

@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
 from meshkit.diagnosis.trace.engine.path_kind import count_only
 from meshkit.diagnosis.trace.engine.trace_result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 from meshkit.diagnosis.trace.exposed import connection_legs
-from meshkit.diagnosis.trace.exposed.causes import partial_fault_causes
+from meshkit.diagnosis.trace.exposed.causes import partial_fault_causes, site_causes
 from meshkit.diagnosis.trace.exposed.causes.exposed_application_causes import list_path_restarts
 from meshkit.diagnosis.trace.exposed.causes.import_causes import EGRESS_DENIED
 from meshkit.diagnosis.trace.exposed.causes.partial_fault_causes import ENTRY_HOPS, MAX_NAMED
@@ -217,7 +217,9 @@ def _describe_proxies(evidence: ExposedEvidence, hop: Hop) -> str:
     side = evidence.source if hop == "source sidecar" else evidence.destination
     if side.error:
         return f"can't read the proxies in {side.place}"
-    return f"{len(side.ready)} of {len(side.pods)} proxies in {side.place} are ready"
+    text = f"{len(side.ready)} of {len(side.pods)} proxies in {side.place} are ready"
+    sites = [evidence.path.site] if hop == "source sidecar" else evidence.path.serving_sites
+    return "; ".join([*(f"site {name} is online" for name in site_causes.list_online(side, sites)), text])
 
 
 def _has_responded(detail: str) -> bool:

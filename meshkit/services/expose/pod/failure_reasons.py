@@ -25,6 +25,7 @@ NEXT_FAILURES = {
     "protocol_error": "{} sent an invalid response",
     "upstream_reset": "the connection to {} ended before the response",
 }
+REFUSAL = NEXT_FAILURES["Connection_refused"].format("the application")
 RELAY_FAILURES: dict[str, tuple[Stage, str]] = {
     Reason.CUT: ("between", "the connection was cut"),
     Reason.STOPPED: ("between", "a proxy ended during the connection"),
@@ -33,7 +34,7 @@ RELAY_FAILURES: dict[str, tuple[Stage, str]] = {
     Reason.UNKNOWN_PORT: ("serving proxy", OWN_FAILURES["_not_found"]),
     Reason.BUSY: ("serving proxy", "the proxy reached its memory limit, or its Envoy is down"),
     Reason.NO_PODS: ("application", "the application has no ready endpoint"),
-    Reason.REFUSED: ("application", "the application refused the connection"),
+    Reason.REFUSED: ("application", REFUSAL),
     Reason.TIMEOUT: ("application", "the connection to the application timed out"),
     Reason.DRAINED: ("calling proxy", "all clusters are drained"),
     Reason.CONNECTION_LIMIT: ("calling proxy", OWN_FAILURES["overflow"]),

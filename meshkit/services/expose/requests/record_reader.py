@@ -27,7 +27,7 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.kubernetes import Manifest, get_name, get_value, is_ready
-from meshkit.base.model.exposure import Exposure, Place, is_controller, split_all
+from meshkit.base.model.exposure import SITES_NAMESPACE, Exposure, Place, is_controller, split_all
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.clusters.backends.client_protocols import Kube
 from meshkit.clusters.concurrent_calls import call_all
@@ -35,6 +35,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.pod import proxy_names
 from meshkit.services.expose.pod.envoy_lines import escape
+from meshkit.services.expose.pod.failure_reasons import REFUSAL
 from meshkit.services.expose.pod.proxy_view import Json
 from meshkit.services.expose.pod.record_format import PAGE, Entry, Side, Verdict
 from meshkit.services.expose.proxy_status import TIMEOUT_S
@@ -391,6 +392,9 @@ def _sort_settled(requests: Sequence[RecordedRequest]) -> tuple[RecordedRequest,
     return tuple(sorted((each for each in requests if each.age_s >= SETTLE_S), key=lambda each: each.at))
 
 
+NO_SITE = "no site can serve, because it is offline or can't connect to its application"
+"""What a junction's refusal means."""
+
 POD_FIELDS = (
     *("metadata.name", "metadata.namespace", "spec.nodeName", "spec.hostNetwork"),
     *("status.podIP", "status.phase", "status.startTime"),
@@ -445,6 +449,7 @@ def _add_names(request: RecordedRequest, pods: Pods) -> RecordedRequest:
         destination_gateway=gateway.name,
         pod=server.name,
         node=server.node,
+        reason=NO_SITE if server.namespace == SITES_NAMESPACE and request.reason == REFUSAL else request.reason,
     )
 
 

@@ -37,7 +37,7 @@ TLS_ERRORS = {
     "TLSV1_ALERT_ACCESS_DENIED": "the hub doesn't know this file, because the site was removed or got a new file",
     "CERTIFICATE_VERIFY_FAILED": "another server has answered; exempt the gateway from the inspection of TLS",
 }
-NO_ANSWER = "the hub's junction doesn't answer"
+NO_ANSWER = "the hub's junction doesn't answer, because it is down or the hub has no sites anymore"
 
 
 class User(Protocol):

@@ -330,7 +330,8 @@ def _detect_elsewhere(evidence: ExposedEvidence) -> Problems:
     if not others or not evidence.answer:
         return
     text = f"requests from {path.caller} go to {' and '.join(evidence.receivers)}"
-    names = {"other": f"{others[0]}/{path.home.namespace}/{path.address}"}
+    sites = (each.name for each in path.exposure.serving_sites if each.hub == others[0])
+    names = {"other": f"{next(sites, f'{others[0]}/{path.home.namespace}')}/{path.address}"}
     if evidence.is_elsewhere and not evidence.succeeded:
         reason = evidence.error or f"HTTP status {evidence.answer['status']}"
         yield Problem(f"{text}, and the request failed: {reason}", names=names, severity="suspected")

@@ -6,6 +6,7 @@ offline is a problem only in a trace from that site, because laptops and stores 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -24,6 +25,12 @@ SYMPTOM = "calls go to another site; without one, requests get HTTP status 503 a
 
 def _get_page(side: Proxies) -> JunctionStatus | None:
     return None if isinstance(side.junction, NoJunctionError) else side.junction
+
+
+def list_online(side: Proxies, names: Sequence[str]) -> list[str]:
+    """Return those of these sites that have a link to a hub's junction."""
+    page = _get_page(side)
+    return [name for name in names if page and name in page["sites"] and page["sites"][name]["state"] == ONLINE]
 
 
 def _list_states(evidence: ExposedEvidence) -> dict[str, str]:
@@ -101,7 +108,7 @@ def _detect_offline(evidence: ExposedEvidence) -> Problems:
 
     name = evidence.path.site
     page = _get_page(evidence.source)
-    if name and page and (name not in page["sites"] or page["sites"][name]["state"] != ONLINE):
+    if name and page and not list_online(evidence.source, [name]):
         yield Problem(_describe_absence(page, name), hop=CALLING, fix=choose_fix(page, name))
     page = _get_page(evidence.destination)
     for name, state in _list_states(evidence).items():
