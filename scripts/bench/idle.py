@@ -69,6 +69,5 @@ def _find_processes(kube: Kube) -> dict[int, str]:
         for pod in kube.list("Pod", namespace, selector=selector):
             owner = pod["metadata"]["ownerReferences"][0]["name"]
             name = owner.removesuffix(f"-{pod['metadata']['labels'].get('pod-template-hash')}")
-            for program in ("consul", "envoy", "python3", "sh"):
-                found |= dict.fromkeys(pod_processes.find_in_pods([pod], program), name)
+            found |= dict.fromkeys(pod_processes.find_lasting(pod), name)
     return found

@@ -29,6 +29,11 @@ def find(kube: Kube, namespace: str, selector: str, program: str = "") -> list[i
     return found
 
 
+def find_lasting(pod: Manifest) -> list[int]:
+    """Return the processes of one of meshkit's pods, without the short commands that its shells start."""
+    return [pid for program in ("consul", "envoy", "python3", "sh") for pid in find_in_pods([pod], program)]
+
+
 def find_container(kube: Kube, namespace: str, selector: str, container: str) -> list[int]:
     """Return the IDs of the processes in one container of some pods."""
     return find_in_pods(kube.list("Pod", namespace, selector=selector), "", container)

@@ -112,6 +112,10 @@ def _compare(place: Sequence[str], routes: dict[str, str], size: Size) -> Figure
     return figures
 
 
+def _add_cpu_s(pids: Sequence[int]) -> float:
+    return sum(cpu_s(pid, with_children=True) for pid in pids)
+
+
 class Bench:
     """A machine with a site, and a server on each side."""
 
@@ -193,13 +197,17 @@ class Bench:
         for name in names:
             _call(self._machine.enter, states[name].imports[f"api:{PORT}"], "ready")
         time.sleep(size.idle_s / 6)
-        pids = {name: pod_processes.find(self._kube, *place) for name, place in HUB_PODS.items()}
-        before = {name: sum(map(cpu_s, own)) for name, own in pids.items()}
-        time.sleep(size.idle_s * 2 / 3)
-        cores = {name: (sum(map(cpu_s, own)) - before[name]) / (size.idle_s * 2 / 3) for name, own in pids.items()}
+        pids = {name: self._find_processes(*place) for name, place in HUB_PODS.items()}
+        before = {name: _add_cpu_s(own) for name, own in pids.items()}
+        time.sleep(seconds := size.idle_s * 2 / 3)
+        cores = {name: (_add_cpu_s(own) - before[name]) / seconds for name, own in pids.items()}
         memory = {name: sum(pod_processes.read_size(pid, "VmRSS") for pid in own) / 1e6 for name, own in pids.items()}
         totals = {"cores": round(sum(cores.values()), 3), "memory_mb": round(sum(memory.values()))}
         return {"sites": len(names), **totals, "parts": {"cores": cores, "memory_mb": memory}}
+
+    def _find_processes(self, namespace: str, selector: str) -> list[int]:
+        pods = self._kube.list("Pod", namespace, selector=selector)
+        return [pid for pod in pods for pid in pod_processes.find_lasting(pod)]
 
     def _add_sites(self, names: Sequence[str]) -> list[Path]:
         """Add the sites in one run, and return their files."""
