@@ -94,7 +94,7 @@ def test_gateway_gets_route_to_each_new_namespace(federated, monkeypatch):
         assert not has_route(places[0])
         try:
             for place in places:
-                proxy_installation._register(context.consul(datacenter), place, "127.0.0.1")
+                proxy_installation.register(context, datacenter, get_identity(place), "127.0.0.1")
             wait_for(has_all_routes, "all routes")
         finally:
             for place in places:

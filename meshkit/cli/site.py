@@ -71,8 +71,9 @@ def add(
     if execution.dry_run or execution.output == "json":
         print_changes(execution, "", result)
         return
-    path = shlex.quote(file or f"{site}.site")
-    console.say(f"copy {path} to the site, and start it there: meshkit site run {path}")  # stdout may be that file
+    path = file or f"{site}.site"
+    start = f"meshkit site run {shlex.quote(Path(path).name)}"
+    console.say(f"copy {path} to the site, and start it there: {start}")  # stdout may be that file
 
 
 @app.command()

@@ -60,7 +60,7 @@ FEDERATION_COMMANDS = (
     *("probe run", "probe matrix", "probe watch", "probe results", "probe schedule list", "probe schedule delete"),
     *("probe schedule test", "probe schedule", "backup create", "backup(?! inspect)", "ca export", "ca import"),
     *("expose create", "expose list", "expose delete", "expose verify", "expose proxies"),
-    *("expose", "drain", "undrain", "shift", "traffic"),
+    *("expose", "drain", "undrain", "shift", "traffic", "site add", "site list", "site remove"),
 )
 """Patterns for the commands that select a federation with --federation. Subcommands precede their groups."""
 

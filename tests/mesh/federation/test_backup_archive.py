@@ -59,7 +59,7 @@ def test_wrong_passphrase_and_damage_are_refused(backup: Backup) -> None:
     for damaged, passphrase in (
         (content, b"wrong"),
         (content[:-512], PASSPHRASE),
-        (content[:50] + b"?" + content[51:], PASSPHRASE),
+        (content[:50] + bytes([content[50] ^ 1]) + content[51:], PASSPHRASE),
         (content[:61], PASSPHRASE),
     ):
         with pytest.raises(MeshkitError, match="the passphrase for the backup is wrong, or the file is damaged"):
