@@ -21,6 +21,7 @@ jobs:
           - --area promotion
           - --area laptop
           - --area expose
+          - --area sites
           - --area exports
           - --area roles
           - --area sequences

@@ -188,6 +188,7 @@ def test_gateway_without_memory_refuses_connections(tmp_path):
     with start(tmp_path, memory_bytes=1 << 20) as gateway:
         wait_until(lambda: ": 100" in gateway.read("/stats?filter=tcp_listener_accept.scale"), 30, "the overload")
         gateway.expect_refusal(WEB)
+        wait_until(gateway.describe_refusals, 30, "the counter")  # Envoy counts after it has closed the connection
         assert gateway.describe_refusals() == ["refused 1 connections because Envoy used half of its memory limit"]
 
 
