@@ -35,6 +35,13 @@ def test_ends_observe_what_they_do_on_a_direct_connection(path):
     assert find_differences(scripts, play_through(scripts, server, port)) == {}
 
 
+def test_paused_reader_gets_the_megabytes_before_a_late_reset(path):
+    _, server, port = path
+    scripts = create_scripts([1045])
+    for _ in range(4):
+        assert find_differences(scripts, play_through(scripts, server, port)) == {}
+
+
 def test_killed_gateways_change_no_observation(path):
     hub, server, port = path
     scripts = create_scripts(range(300, 400))

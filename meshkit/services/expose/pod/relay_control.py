@@ -114,6 +114,7 @@ def _describe_export(view: View, export: Export) -> ExportSettings:
         callers=[view.get_spiffe_id(name, datacenter) for name, datacenter in callers.items()],
         targets=[] if is_http else targets,
         is_host=bool(export["host"]),
+        is_distant=bool(export["host"]),
         skips_pods=not is_http and view.can_skip_pods(export),
         has_affinity=has_affinity(export),
     )

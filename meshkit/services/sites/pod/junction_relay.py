@@ -165,6 +165,7 @@ class Junction(RelayCore):
                     callers=[] if is_denied else [visitors[name].uri],
                     targets=[(self._get_host(port), port["port"])],
                     is_host=True,
+                    is_distant=False,
                     skips_pods=False,
                     has_affinity=False,
                 )

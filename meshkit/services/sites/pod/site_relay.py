@@ -164,6 +164,7 @@ class Site(RelayCore):
                 callers=[self._junction],
                 targets=[offer],
                 is_host=True,
+                is_distant=False,
                 skips_pods=False,
                 has_affinity=False,
             )

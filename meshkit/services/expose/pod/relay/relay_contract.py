@@ -122,6 +122,8 @@ class ExportSettings(TypedDict):
     callers: list[str]
     targets: list[tuple[str, int]]
     is_host: bool
+    is_distant: bool
+    """Whether connections need a large buffer. A reset can then discard the bytes in it that exceed the overdraft."""
     skips_pods: bool
     has_affinity: bool
 

@@ -209,7 +209,7 @@ class ServingStream(Stream[ServingFlow]):
             self._drop_socket(last_failure)
             return
         self._tried.append(address)
-        connection = event_loop.create_socket(address, ABORTIVE, is_distant=targets.export["is_host"])
+        connection = event_loop.create_socket(address, ABORTIVE, is_distant=targets.export["is_distant"])
         self._watch = Watch(self._loop, connection, self)
         self._attempt_due = now + targets.timeout_s
         self._timer.start(targets.timeout_s)
