@@ -1,5 +1,6 @@
 """Ask all views again and again, and compare their ongoing outages with those of ``probe results``."""
 
+import re
 import threading
 import time
 from contextlib import contextmanager
@@ -70,12 +71,11 @@ def _list_problems(problems):
 
 
 def _list_stages(readings):
-    """Yield what a view can show between the readings: one cluster notices a fault of the link before the other one."""
+    """Yield what a view can show between the readings: each cluster notices a fault's start and end at its own time."""
     lasting = set.intersection(*map(set, readings))
     for severity, where in set().union(*readings) - lasting:
-        first, arrow, second = where.partition(" ↔ ")
-        if arrow:
-            yield [*lasting, (severity, f"{first} → {second}"), (severity, f"{second} → {first}")]
+        ends = re.split(" [→↔] ", where)
+        yield [*lasting, *((severity, arrow.join(each)) for arrow in (" → ", " ↔ ") for each in (ends, ends[::-1]))]
 
 
 def _is_between(found, readings):
