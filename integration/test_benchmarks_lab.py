@@ -81,3 +81,11 @@ def test_bench_diagnose_compares_meshkit_with_kubectl(lab: Lab, tmp_path: Path) 
     assert min(found["ratio"] for found in figures.values()) > 0
     assert figures["trace, healthy"]["result"] == "healthy"
     assert figures["trace, cut link"]["result"] not in ("", "healthy")
+
+
+@pytest.mark.lab
+def test_bench_commands_times_each_way_in_both_sizes(tmp_path):
+    figures = run_benchmark("bench-commands", tmp_path)
+    assert all(sizes.keys() == {"small", "large"} for sizes in figures.values())
+    assert figures["status"]["large"].keys() == {"command", "api", "peer"}
+    assert min(seconds for sizes in figures.values() for ways in sizes.values() for seconds in ways.values()) > 0

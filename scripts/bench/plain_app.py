@@ -17,6 +17,9 @@ PORT = 8081
 LARGE = "/large"
 FAILING = "/failing"
 LARGE_BYTES = 100_000
+SMALL_PROXIES = {"cpu": "10m", "agentCpu": "5m"}
+"""Requests with which the proxies of ten namespaces fit on one node with two cores."""
+
 TYPES = "type.googleapis.com/envoy.extensions.filters"
 
 
