@@ -5,7 +5,8 @@ are short forms of it. The calls run in daemon threads. So a server that hangs d
 has already printed its result. A command makes hundreds of short calls, so threads wait for further ones. That saves a
 third of the CPU time of ``federate`` with simulated clusters.
 
-With ``Once``, concurrent calls share something that is slow to create, such as a client.
+With ``Once``, concurrent calls share something that is slow to create, such as a client. With ``Turns``, they share
+a few connections.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from queue import SimpleQueue
@@ -227,6 +229,36 @@ class Once(Generic[Key, T]):
                 del self._made[key]
                 made.set_exception(error)
         return made.result()
+
+
+class Turns:
+    """Lets only some threads work at once. A turn that lasts ``patience_s`` may hang, so it no longer counts."""
+
+    def __init__(self, limit: int, patience_s: float) -> None:
+        self._limit = limit
+        self._patience_s = patience_s
+        self._changed = threading.Condition()
+        self._deadlines: dict[object, float] = {}
+
+    @contextmanager
+    def take(self) -> Iterator[None]:
+        """Wait for a turn, for at most ``patience_s``. It ends with the block."""
+        own = object()
+        latest = monotonic() + self._patience_s
+        with self._changed:
+            while (left_s := min(self._find_next_turn(), latest) - monotonic()) > 0:
+                self._changed.wait(left_s)
+            self._deadlines[own] = monotonic() + self._patience_s
+        try:
+            yield
+        finally:
+            with self._changed:
+                del self._deadlines[own]
+                self._changed.notify()
+
+    def _find_next_turn(self) -> float:
+        deadlines = list(self._deadlines.values())
+        return deadlines[-self._limit] if len(deadlines) >= self._limit else -math.inf
 
 
 class LazyMapping(Mapping[str, T]):

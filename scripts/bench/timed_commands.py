@@ -15,7 +15,7 @@ from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONTROL_CONTAINE
 
 OUTPUT = "output.tar.gz"
 TOKEN = TOKENS["bootstrap"]
-SETTINGS = f"CONSUL_HTTP_ADDR=https://127.0.0.1:{HTTPS_PORT} CONSUL_CACERT=/consul/tls/ca/tls.crt"
+SETTINGS = f"CONSUL_HTTP_ADDR=https://127.0.0.1:{HTTPS_PORT} CONSUL_CACERT=/consul/tls/ca/ca.crt"
 READ_PAGE = f"""import _socket, sys
 page = _socket.socket()
 page.connect(('127.0.0.1', {AGENT_PORT}))

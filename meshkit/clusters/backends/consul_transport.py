@@ -34,6 +34,7 @@ from meshkit.base.process.repeats import repeat
 from meshkit.clusters.backends import server_connections
 from meshkit.clusters.backends.client_protocols import SnapshotTooLargeError
 from meshkit.clusters.backends.server_connections import HandshakeLostError, TlsPool, verify_like_go
+from meshkit.clusters.concurrent_calls import Turns
 
 UNKNOWN_TOKEN = ("ACL not found", "primary-dc-down")
 """Parts of Consul's error messages for a token that has not been created or replicated yet."""
@@ -144,6 +145,12 @@ After a restore, the leader may need up to a minute to start again.
 CONNECTIONS = 10
 """The maximum number of idle connections to a server."""
 
+USUAL_CONNECTIONS = 2
+PATIENCE_S = 0.75
+"""Requests wait this long for one of the usual connections. A new one passes the API server and the kubelet, and takes
+as long as five requests from a distant machine, or fifty from a near one.
+"""
+
 PAUSES_S = (0.0, 0.0)
 """The pauses before the repetitions of a request. A server that has ended also closes each connection."""
 
@@ -234,6 +241,7 @@ class Transport(BaseTransport):
         context = verify_like_go(ssl.create_default_context(cafile=ca_file))
         context.verify_flags = ssl.VerifyFlags(context.verify_flags | NO_CHECK_TIME)
         self._pool = TlsPool(self.host, port, maxsize=CONNECTIONS, ssl_context=context)
+        self._turns = Turns(USUAL_CONNECTIONS, PATIENCE_S)
 
     def close(self) -> None:
         """Close idle connections."""
@@ -293,14 +301,15 @@ class Transport(BaseTransport):
         return self._repeat("GET", send)
 
     def _exchange(self, method: str, target: str, data: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
-        return self._pool.urlopen(
-            method,
-            target,
-            body=data.encode() or None,
-            headers={"Accept-Encoding": "gzip", **headers},
-            retries=False,
-            timeout=urllib3.Timeout(connect=TIMEOUT_S[0], read=TIMEOUT_S[1]),
-        )
+        with self._turns.take():
+            return self._pool.urlopen(
+                method,
+                target,
+                body=data.encode() or None,
+                headers={"Accept-Encoding": "gzip", **headers},
+                retries=False,
+                timeout=urllib3.Timeout(connect=TIMEOUT_S[0], read=TIMEOUT_S[1]),
+            )
 
 
 def _check_status(datacenter: str, response: urllib3.BaseHTTPResponse) -> None:

@@ -114,6 +114,11 @@ class Program:
         with _PACKING:
             return self._digest
 
+    @property
+    def path(self) -> str:
+        """Return the path of the mounted archive."""
+        return f"/{self.name}/{self.name}.zip"
+
     @cached_property
     def binary_data(self) -> dict[str, str]:
         """Return the field ``binaryData`` of the ConfigMap from which pods mount the program."""
@@ -141,7 +146,7 @@ class Program:
 
     def create_command(self, *arguments: str) -> list[str]:
         """Return the command that runs the mounted program."""
-        return ["python3", f"/{self.name}/{self.name}.zip", *arguments]
+        return ["python3", self.path, *arguments]
 
     def create_loader_command(self, *arguments: str) -> list[str]:
         """Return the command that reads the archive from stdin. The program gets the rest of stdin."""

@@ -309,7 +309,8 @@ def get_expectations(plan: ProbePlan) -> dict[Series, tuple[str, ...]]:
     return group_expectations(probe for probes in plan.probes.values() for probe in probes)
 
 
-COMMAND = tuple(AGENT.create_command("run"))
+COMMAND = ("python3", "-X", "pycache_prefix=/tmp/python", AGENT.path, "run")
+"""Python's image has no compiled modules. Compiling them takes over half of the time until the first probe."""
 
 
 def run_in_pod(

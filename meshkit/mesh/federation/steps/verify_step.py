@@ -34,6 +34,9 @@ ADDRESS_WAIT_S = 180.0
 The wait has a limit because some datacenters never accept the new address of a replaced server.
 """
 
+SPREAD_S = 0.25
+"""The usual time until Envoy has a new intention. A port forward reports an earlier request's refusal only after 1 s."""
+
 HEALTH_TIMEOUT_S = 60.0
 """Seconds to wait for a federation that should already be healthy, as before a rotation or an upgrade."""
 
@@ -103,6 +106,7 @@ def try_requests(context: Context, consul: Consul, pairs: Sequence[Pair]) -> Non
         elif (source, target) not in ours:
             context.observe(Note("a user-defined intention with HTTP permissions applies; sending no requests", scope))
     with temporary_intentions.allow_temporarily(context, ours, temporary_intentions.create_federate_owner(context)):
+        context.clock.sleep(SPREAD_S if ours else 0)
         _expect(context, ours, partial(mesh_request.find_difference, context, passes=True))
     _expect(context, ours, partial(_find_unexpected_success, context, consul))
     _expect(context, theirs, lambda pair: mesh_request.find_difference(context, pair, passes=_allowed(entries, pair)))

@@ -85,6 +85,11 @@ class Target:
     count: int
     series: Series = field(default_factory=lambda: Series(faults={}, times_s=[], rtt_s=0.0))
 
+    @property
+    def period(self) -> float:
+        """The share of a test in which the connections start. A message in pieces can take all of the rest."""
+        return 1 - PIECES_S / SPREAD_S if self.exchange.pieces else 1
+
 
 @dataclass
 class _Attempt:
@@ -110,7 +115,7 @@ class _Attempt:
 
 def fill_series(targets: Sequence[Target], spread_s: float = SPREAD_S) -> None:
     """Fill the series of all targets."""
-    turns = [(number / each.count, each) for each in targets for number in range(each.count)]
+    turns = [(number / each.count * each.period, each) for each in targets for number in range(each.count)]
     turns.sort(key=lambda turn: turn[0])
     with selectors.DefaultSelector() as selector:
         _Loop(selector).run(deque(target for _, target in turns), spread_s)
