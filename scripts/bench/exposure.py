@@ -16,7 +16,7 @@ from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod, meshkit
 from meshkit.api import exposing
 from meshkit.base.kubernetes import get_value, load_balancer_address
-from meshkit.base.model.exposure import ExposeRequest
+from meshkit.base.model.exposure import ExposeRequest, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.cli import terminal
 from meshkit.cli.shared_options import ExistingFederation
@@ -158,7 +158,9 @@ def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
             requests = [
                 ExposeRequest([f"{bench.there.name}/{each}/{SERVER}"], [bench.here.name], each) for each in namespaces
             ]
-            _expose_all(caller, context, requests)
+            settings = [f"{key}={value}" for key, value in plain_app.SMALL_PROXIES.items()]
+            proxies = [Place(dc.name, namespace) for namespace, dc in places]
+            _expose_all(caller, exposing.change_proxy_settings(context, proxies, settings), requests)
         yield
     finally:
         with bench.connect() as (caller, context):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
-from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.concurrent_calls import Turns, call_all, call_each
 
 LIMIT_S = 10.0
 """Maximum duration of the tests in seconds. The tests reach this limit only if a deadline doesn't work."""
@@ -130,3 +130,31 @@ def test_hanging_call_does_not_keep_later_calls_from_starting():
     assert started.wait(60)
     assert "hangs" in errors
     end.set()
+
+
+def test_turns_admit_only_their_limit() -> None:
+    turns = Turns(2, patience_s=LIMIT_S)
+    pairs = threading.Barrier(2, timeout=LIMIT_S)
+    working = []
+
+    def work(number: int) -> int:
+        with turns.take():
+            working.append(number)
+            pairs.wait()
+            count = len(working)
+            pairs.wait()
+            working.remove(number)
+        return count
+
+    assert call_each(work, range(10)) == [2] * 10
+
+
+def test_hanging_turns_keep_no_thread_from_working() -> None:
+    turns = Turns(1, patience_s=0.01)
+    everyone = threading.Barrier(5, timeout=LIMIT_S)
+
+    def hang(_: int) -> int:
+        with turns.take():
+            return everyone.wait()
+
+    assert sorted(call_each(hang, range(5))) == [0, 1, 2, 3, 4]

@@ -66,7 +66,14 @@ class _SharingDumper(_Dumper):
         return self._anchors[node]
 
 
+class _FastDumper(yaml.CSafeDumper if yaml.__with_libyaml__ else yaml.SafeDumper):  # type: ignore[misc]
+    """A writer for the ConfigMaps of programs, whose base64 takes PyYAML half a second. libyaml would escape emoji."""
+
+    ignore_aliases = _Dumper.ignore_aliases
+
+
 _Dumper.add_representer(str, _represent_text)
+_FastDumper.add_representer(str, _represent_text)
 
 
 def dump_shared(value: Mapping[str, Any]) -> str:
@@ -77,4 +84,5 @@ def dump_shared(value: Mapping[str, Any]) -> str:
 
 def dump_yaml(value: Mapping[str, Any]) -> str:
     """Return one YAML document."""
-    return str(yaml.dump(value, Dumper=_Dumper, sort_keys=False, width=120, allow_unicode=True))
+    dumper = _FastDumper if "binaryData" in value else _Dumper
+    return str(yaml.dump(value, Dumper=dumper, sort_keys=False, width=120, allow_unicode=True))

@@ -128,7 +128,7 @@ class Program:
         """Return the object to write. If ``found`` is a ConfigMap with this program's files, keep its bytes."""
         key = f"{self.name}.zip"
         stored = ((found or {}).get("binaryData") or {}).get(key)
-        if not stored or key not in wanted.get("binaryData", ()):
+        if not stored or wanted.get("binaryData", {}).get(key) in (None, stored):
             return wanted
         try:
             files = zip_archives.read(base64.b64decode(stored))

@@ -19,6 +19,7 @@ from fakes.local_pods import adapt_command
 from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
+from meshkit.base.yaml.yaml_writer import dump_yaml
 from meshkit.clusters.programs import pod_program, zip_archives
 from meshkit.clusters.programs.pod_program import PACKAGE
 from meshkit.diagnosis.capture import capture_container
@@ -28,6 +29,7 @@ from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.services.exports import export_objects
 from meshkit.services.expose import proxy_objects
+from meshkit.services.expose.pod.proxy_names import PROGRAM_MAP
 from meshkit.services.sites import junction_objects, site_units
 
 SMALL = [
@@ -95,6 +97,12 @@ def test_archive_has_all_imports(program, tmp_path):
     (tmp_path / "program.zip").write_bytes(zip_archives.write(zip_archives.read(program.archive)))
     done = run_python("-IS", "-c", IMPORT_ALL, tmp_path / "program.zip", program.module)
     assert done.returncode == 0, done.stderr
+
+
+def test_config_map_of_a_program_has_the_same_text_as_any_other_object(create_proxies):
+    found = create_proxies()["ConfigMap", PROGRAM_MAP]
+    other = {key.replace("binaryData", "otherData"): value for key, value in found.items()}
+    assert dump_yaml(found) == dump_yaml(other).replace("otherData:", "binaryData:")
 
 
 def test_logged_line_numbers_are_those_of_source(tmp_path):

@@ -35,7 +35,7 @@ The wait has a limit because some datacenters never accept the new address of a 
 """
 
 SPREAD_S = 0.25
-"""The usual time until Envoy has a new intention. A port forward reports an earlier request's refusal only after 1 s."""
+"""The usual time until Envoy has a new intention. An earlier request would fail, which takes a port forward 1 s."""
 
 HEALTH_TIMEOUT_S = 60.0
 """Seconds to wait for a federation that should already be healthy, as before a rotation or an upgrade."""

@@ -120,9 +120,9 @@ def _find_replies(evidence: Evidence, code: str) -> Problems:
                 why = f", because {reason.text}" if reason.text else _describe_filters(evidence, hop)
                 yield Problem(text + why, side.datacenter, hop)
         elif request.ended == "closed" and code in FILTER_CODES:
-            counted = [name for name in proxy.counters if not name.startswith("http.") and not proxy.is_busy(name)]
+            counted = [name for name in proxy.counters if not name.startswith("http.")]
             for reason in REASONS:
-                if reason.code == code and any(_has_end(name, reason) for name in counted):
+                if reason.code == code and any(_has_end(name, reason) and not proxy.is_busy(name) for name in counted):
                     yield Problem(f"{proxy.id} closed the connection, because {reason.text}", side.datacenter, hop)
 
 
