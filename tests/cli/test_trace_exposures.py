@@ -32,7 +32,7 @@ from meshkit.diagnosis.trace.mesh.sidecar_diagnosis import diagnose
 from meshkit.diagnosis.trace.trace_arguments import parse_arguments
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.site_configs import get_identity
-from meshkit.services.expose.pod.proxy_names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.proxy_names import CACHE, CLOSED, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
 
 PATH, POD = "aks/web eks/shop/api", "10.0.0.9:8080"
 CALLER, SERVER = get_identity(Place("aks", "web")), get_identity(Place("eks", "shop"))
@@ -364,6 +364,14 @@ def test_refusal_in_greeting_breaks_path_and_is_not_repeated(shop):
     assert f"api:8080 refused the connection: {error}" in shop.run("expose verify api", 1).err
     shop.answer(RESET + "{protocol_error}", 502)
     assert "api:8080 doesn't use the protocol of its exposure" in shop.run("expose verify api", 1).err
+
+
+@pytest.mark.parametrize(("second_error", "code"), [("", 0), (CLOSED, 1)])
+def test_server_that_greets_gets_one_more_test_after_a_closed_connection(shop, monkeypatch, second_error, code):
+    answers = [{"status": 200, "error": each, "seconds": 0.07, "greeting": "mysql"} for each in (CLOSED, second_error)]
+    monkeypatch.setattr(proxy_status, "send_request", lambda *_: answers.pop(0))
+    assert ("doesn't try again" in shop.run("expose verify api", code).err) == bool(code)
+    assert answers == []
 
 
 def test_mesh_probes_explain_unreachable_proxies(shop):

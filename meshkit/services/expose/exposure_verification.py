@@ -67,6 +67,9 @@ TIMEOUT_S = 45.0
 LATER_TIMEOUT_S = 5.0
 """The limit after a first timeout, during which the other proxies have had that time too."""
 
+CONVERGE_S = 5.0
+"""The time in which all serving proxies get a new intention, once the first one has it."""
+
 CALLED_MEMBERS = 5
 MAX_NOTES = 10
 SILENT = (UNREACHABLE, DENIED, NOT_EXPOSED)
@@ -213,7 +216,7 @@ def _call(context: Context, place: Place, exposure: Exposure, port: ExposedPort,
 
     def pending() -> str:
         answer.clear()
-        answer.update(proxy_status.send_request(context, place, exposure.get_key(port)))
+        answer.update(_send_request(context, place, exposure.get_key(port)))
         if not answer["error"] or answer["error"].startswith(NEEDS_JWT):
             return ""
         if may_refuse and answer["error"].startswith("destination") and "Connection_refused" in answer["error"]:
@@ -243,6 +246,15 @@ def _call(context: Context, place: Place, exposure: Exposure, port: ExposedPort,
         status=0 if port.protocol == "tcp" else answer["status"],
         seconds=answer["seconds"],
     )
+
+
+def _send_request(context: Context, place: Place, key: str) -> Json:
+    """Repeat a test once if its second connection got a greeting. The first one may have preceded a new intention."""
+    answer = proxy_status.send_request(context, place, key)
+    if answer["error"] != proxy_names.CLOSED or not _find_final_failure(answer):
+        return answer
+    context.clock.sleep(CONVERGE_S)
+    return proxy_status.send_request(context, place, key)
 
 
 def _find_final_failure(answer: Json) -> str:
