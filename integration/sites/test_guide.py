@@ -42,6 +42,7 @@ def test_machine_calls_and_serves_through_its_nat(warehouse):
 
 
 def test_views_show_the_site(warehouse):
+    warehouse.wait_for_calls()
     assert [warehouse.trace(each) for each in (TO_PRINTER, FROM_SITE)] == [("healthy", None)] * 2
     assert warehouse.list_problems() == []
     assert [each["state"] for each in warehouse.mesh.status()["sites"]] == ["online"]

@@ -17,18 +17,19 @@ def warehouse(unfederated, federated):  # noqa: ARG001 - the module needs a fede
         yield made
 
 
-def test_site_returns_after_restarts_of_the_hub(warehouse):
-    for namespace, selector in (("meshkit-sites", JUNCTION_SELECTOR), ("consul", "component=mesh-gateway")):
-        warehouse.lab.kubectl(warehouse.eks, "-n", namespace, "delete", "pods", "-l", selector, "--grace-period=1")
-    warehouse.wait_for_calls()
-    warehouse.mesh.wait_until_healthy()
-
-
 def test_site_that_has_missed_all_rotations_works(warehouse):
     warehouse.site.stop()
     warehouse.lab.meshkit("rotate", "certificates", "gossip-key", "tokens", "ca", "mesh-ca", "--yes")
     warehouse.site.start()
     warehouse.wait_for_calls()
+
+
+def test_site_returns_after_restarts_of_the_hub(warehouse):
+    """This follows the rotations, because WAN gossip can need minutes to recover from a killed gateway."""
+    for namespace, selector in (("meshkit-sites", JUNCTION_SELECTOR), ("consul", "component=mesh-gateway")):
+        warehouse.lab.kubectl(warehouse.eks, "-n", namespace, "delete", "pods", "-l", selector, "--grace-period=1")
+    warehouse.wait_for_calls()
+    warehouse.mesh.wait_until_healthy()
 
 
 def test_recovered_hub_keeps_its_site(warehouse, monkeypatch):
