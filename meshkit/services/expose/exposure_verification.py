@@ -249,7 +249,10 @@ def _call(context: Context, place: Place, exposure: Exposure, port: ExposedPort,
 
 
 def _send_request(context: Context, place: Place, key: str) -> Json:
-    """Repeat a test once if its second connection got a greeting. The first one may have preceded a new intention."""
+    """Test a port. After a closed connection, give a server that may count connections one more test.
+
+    A proxy closes connections until it has a new intention. The tests of other servers repeat until they time out.
+    """
     answer = proxy_status.send_request(context, place, key)
     if answer["error"] != proxy_names.CLOSED or not _find_final_failure(answer):
         return answer
