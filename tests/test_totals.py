@@ -50,6 +50,13 @@ def test_totals_shorten_long_report(tmp_path: Path) -> None:
     assert "E 50" not in lines
 
 
+def test_totals_show_report_without_failed_statement(tmp_path: Path) -> None:
+    report = "worker 'gw1' crashed"
+    (tmp_path / "a.xml").write_text(f'<testsuite><testcase name="a"><error>{report}</error></testcase></testsuite>')
+
+    assert report in subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=False).stdout
+
+
 def test_totals_succeed_only_if_tests_ran(tmp_path: Path) -> None:
     without_tests = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=False)
     (tmp_path / "a.xml").write_text(INTEGRATION)

@@ -19,6 +19,7 @@ from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass
 from enum import IntEnum
 from http import HTTPStatus
+from itertools import takewhile
 from typing import NamedTuple
 
 from meshkit.services.expose.pod.envoy_lines import GRPC_FAILURES, GRPC_REJECTIONS
@@ -103,8 +104,18 @@ def _compare_kinds(answers: Sequence[Answer], bad: Collection[Status]) -> set[An
     found = {each for kind in tested for each in _compare_pods(by_kind[kind], bad, chance)}
     explained = {each.kind for each in found}
     if len(by_kind) - len(explained) > 1:
-        found.update(_compare_pods([each for each in answers if each.kind not in explained], bad, CHANCE))
+        rest = [each for each in answers if each.kind not in explained]
+        found.update(_drop_mistakes(list(_compare_pods(rest, bad, CHANCE)), rest))
     return found
+
+
+def _drop_mistakes(unusual: Sequence[Answer], answers: Sequence[Answer]) -> list[Answer]:
+    """Return the unusual answers, without those that the other pods give to most requests of the same kind."""
+    differing = {each.pod for each in unusual}
+    others = [each for each in answers if each.pod not in differing]
+    requests = Counter(each.kind for each in others)
+    same = Counter((each.kind, each.status) for each in others)
+    return [each for each in unusual if 2 * same[each.kind, each.status] <= requests[each.kind]]
 
 
 @dataclass
@@ -171,7 +182,16 @@ def _compare_pods(answers: Sequence[Answer], bad: Collection[Status], chance: fl
     for pod, own in rounds.items():
         spans = [span for sibling in {"", best} - {pod} for span in _list_spans(pod, sibling, own)]
         if spans and min(spans).log_chance < math.log(chance / len(rounds) ** 2):
-            yield from _select_excess(pod, own[: min(spans).rounds])
+            yield from _select_excess(pod, _extend(pod, own, min(spans).rounds))
+
+
+def _extend(pod: str, rounds: Sequence[Round], count: int) -> list[Round]:
+    """Return the newest rounds, and those before them in which the pod has only bad answers.
+
+    These belong to the fault even if they add no evidence, as when no other pod has answered in them.
+    """
+    older = takewhile(lambda each: each.pods[pod].bad == each.pods[pod].total, rounds[count:])
+    return [*rounds[:count], *older]
 
 
 def _estimate_share(tallies: Sequence[Tally]) -> float:

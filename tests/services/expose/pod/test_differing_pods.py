@@ -45,6 +45,20 @@ def test_all_unusual_answers_are_found(seed, status, pods, bad, kinds):
     assert find_unusual(answers) == {each for each in answers if each.status == status}
 
 
+def test_oldest_unusual_answers_are_found_wherever_rounds_end():
+    for seed in range(300):
+        answers = draw(seed, 90, lambda pod, *_: OK if pod else Status(302))
+        assert find_unusual(answers) == {each for each in answers if each.status != OK}, seed
+
+
+def test_mistake_that_all_pods_reject_is_never_unusual():
+    def answer(pod, kind, _):
+        return Status(404) if kind == 0 or (pod == 0 and kind > 1) else OK
+
+    found = [find_unusual(draw(seed, number, answer, kinds=4)) for seed in range(20) for number in range(60, 200, 20)]
+    assert {(each.pod, each.kind) for marked in found for each in marked} == {("0", 2), ("0", 3)}
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_rare_kind_is_found_among_mistakes(seed):
     def answer(pod, kind, number):
