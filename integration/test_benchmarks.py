@@ -92,6 +92,14 @@ def test_bench_expose_compares_streams_on_loopback(tmp_path: Path) -> None:
     assert paused["memory_mib"]["serving_gateway"]["buffers"] > 0
 
 
+@pytest.mark.long
+def test_bench_expose_samples_memory_of_busy_proxies(tmp_path: Path) -> None:
+    found = run_benchmark("bench-expose", tmp_path, "--loopback", "memory")["memory"]
+    assert found["failed"] == 0
+    for name in ("http_calling_agent", "http_serving_envoy", "tcp_calling_relay"):
+        assert 5 < found["processes"][name]["first"] <= found["processes"][name]["highest"]
+
+
 def test_all_benchmarks_are_tested() -> None:
     text = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py"))
     assert [file.name for file in SCRIPTS.glob("bench-*") if f'{file.name}"' not in text] == []

@@ -17,7 +17,7 @@ import struct
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -60,6 +60,7 @@ class Route:
     address: str
     proxies: Mapping[str, int] = field(default_factory=dict)
     gateways: Mapping[str, int] = field(default_factory=dict)
+    agent_ports: Sequence[int] = ()
 
 
 @contextmanager
@@ -130,7 +131,8 @@ def _start_mesh(ground: Ground, name: str, protocol: str, port: int) -> Route:
         for program, process in vars(pod).items()
         if isinstance(process, subprocess.Popen)
     }
-    return Route(f"{LOCAL}:{exposed}", proxies, gateways)
+    agent_ports = [pod.ports["AGENT_PORT"] for pod in mesh.pods.values()]
+    return Route(f"{LOCAL}:{exposed}", proxies, gateways, agent_ports)
 
 
 def _start_gateway(ground: Ground, port: int, host: str, target: int) -> int:

@@ -33,19 +33,19 @@ class Client:
         self._url = urlsplit(url)
         self.keeps_connections = keeps_connections
         self._address = ""
-        self._request = f"GET {self._url.path} HTTP/1.1\r\nHost: {self._url.netloc}\r\n\r\n".encode()
         self._idle: deque[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = deque()
         self.bytes = 0
 
-    async def send(self, timeout_s: float) -> tuple[str, str]:
-        """Return the datacenter that answered, or an empty string and the error."""
+    async def send(self, timeout_s: float, path: str = "") -> tuple[str, str]:
+        """Return the datacenter that answered, or an empty string and the error. The default path is the URL's."""
+        request = f"GET {path or self._url.path} HTTP/1.1\r\nHost: {self._url.netloc}\r\n\r\n".encode()
         while self._idle and (self._idle[0][0].at_eof() or self._idle[0][1].is_closing()):
             self._idle.popleft()[1].close()
         pair = self._idle.popleft() if self._idle else None
         try:
             async with asyncio.timeout(timeout_s):
                 reader, writer = pair = pair or await self._connect()
-                writer.write(self._request)
+                writer.write(request)
                 head = await reader.readuntil(b"\r\n\r\n")
                 status, *lines = head.decode().lower().split("\r\n")
                 headers = dict(line.split(": ", 1) for line in lines if line)
@@ -54,7 +54,7 @@ class Client:
             if pair:
                 pair[1].close()
             return "", type(error).__name__
-        self.bytes += len(self._request) + len(head) + len(body)
+        self.bytes += len(request) + len(head) + len(body)
         if headers.get("connection") == "close" or not self.keeps_connections:
             writer.close()
         else:
