@@ -114,8 +114,13 @@ def run(
     """
     _require_linux()
     from meshkit.services.sites import site_arguments
+    from meshkit.services.sites.pod.links import create_credentials
 
     content = site_arguments.read_file(file)
+    try:
+        create_credentials(content.credentials, content.junction)
+    except OSError:
+        raise site_arguments.create_damage_error(file) from None
     options = site_arguments.parse_options(offers or (), listeners or ())
     if image and printed != "kubernetes":
         raise UsageError("--image needs --print kubernetes", "add --print kubernetes, or remove --image")
@@ -130,11 +135,7 @@ def run(
     else:
         from meshkit.services.sites.pod.site_relay import Site
 
-        try:
-            relay = Site(content, options, meshkit.__version__, _say)
-        except OSError:
-            raise site_arguments.create_damage_error(file) from None
-        relay.run()
+        Site(content, options, meshkit.__version__, _say).run()
 
 
 def _require_linux() -> None:

@@ -224,9 +224,10 @@ def test_file_from_windows_is_the_same(hub, encoding):  # noqa: ARG001 - the fix
 )
 def test_damaged_file_is_named_and_not_quoted(hub, damage):
     FILE.write_text(damage(FILE.read_text()))
-    said = hub.run(f"site run {FILE}", 2).err
-    assert "warehouse.site is damaged" in said
-    assert "BEGIN" not in said
+    for options in ("", "--print systemd", "--print kubernetes"):
+        said = hub.run(f"site run {FILE} {options}", 2).err
+        assert "warehouse.site is damaged" in said
+        assert "BEGIN" not in said
 
 
 @pytest.mark.parametrize(

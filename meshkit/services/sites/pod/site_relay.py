@@ -55,7 +55,6 @@ class Site(RelayCore):
     """A site's relay. ``say`` shows a change to its owner."""
 
     def __init__(self, file: SiteFile, options: SiteOptions, version: str, say: Callable[[str], None]) -> None:
-        """Raise OSError if the file has a damaged certificate or key."""
         super().__init__(MEMORY_BYTES)
         loop = self.state.loop
         self.inbox = Inbox(loop)
