@@ -24,6 +24,7 @@ from meshkit.base.events import Note, ignore
 from meshkit.base.model.exposure import NONE, SITES_NAMESPACE, Clause, ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import cluster_selection, deletion_plans
+from meshkit.clusters.concurrent_calls import call_together
 from meshkit.clusters.procedures import Step
 from meshkit.mesh.federation import federation_lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
@@ -250,7 +251,7 @@ def _add_site_steps(context: Context, steps: Sequence[Step[Context]]) -> Sequenc
 
 
 def _list_proxy_steps(context: Context, admission: Admission) -> Sequence[Step[Context]]:
-    step = replace(proxy_installation.STEP, act=partial(proxy_installation.act, admission=admission))
+    step = proxy_installation.create_step(admission=admission)
     if context.federation.service_exports:
         return (export_installation.STEP, step, export_installation.VERIFICATION)
     if not proxy_installation.is_needed(context):
@@ -334,18 +335,16 @@ def store(
         has_sites = changes_sites or any(each.namespace == SITES_NAMESPACE for each in required)
         return _add_site_steps(context, [step]) if has_sites else [step]
 
+    step = proxy_installation.create_step(required, admission)
     # The plan refuses conflicts before the desired state changes.
-    plan = runner.run_dry(
-        context, surround(replace(proxy_installation.STEP, plan=partial(proxy_installation.plan, required=required)))
-    )
+    make_plan = partial(runner.run_dry, context, surround(step))
     if dry_run:
-        return Result(context.federation, plan)
+        return Result(context.federation, make_plan())
     stored = context.state.identity()
     before = stored.federation if stored else context.federation
-    caller_admission.check_new_imports(context, before, admission.exempt)
-    act = partial(proxy_installation.act, required=required, admission=admission)
+    plan, _ = call_together(make_plan, partial(caller_admission.check_new_imports, context, before, admission.exempt))
     changes = next(each.changes for each in plan if each.name == proxy_installation.TASK)
-    step = replace(proxy_installation.STEP, plan=lambda _: changes, act=act)
+    step = replace(step, plan=lambda _: changes)
     with federation_lock.held(context, "site remove" if changes_sites else "expose") as locked:
         if changes_sites:
             site_keys.store(locked)
@@ -360,10 +359,11 @@ def store(
 def _restore(locked: Context, before: Federation, changed: Collection[Place], error: IsolationError) -> None:
     """Store and apply the earlier exposures."""
     context = replace(locked, federation=locked.federation.with_exposures_of(before))
-    act = partial(proxy_installation.act, required=changed)
+    step = proxy_installation.create_step(changed)
+    # An error in one namespace's plan must not keep the others from being restored.
+    step = replace(step, result="restored the earlier exposures", plan=proxy_installation.plan)
     with _report_undoing(context, error):
         shared_state.publish_everywhere(context)
-        step = replace(proxy_installation.STEP, result="restored the earlier exposures", act=act)
         runner.run(context, [junction_installation.STEP, step] if context.federation.hubs else [step])
 
 

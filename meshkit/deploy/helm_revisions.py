@@ -36,7 +36,6 @@ from meshkit.base.kubernetes import (
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref, ReleaseName
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import release_records, rendered_objects
-from meshkit.deploy.release_charts import format_version
 from meshkit.deploy.release_records import Record
 
 MAX_BYTES = 64 * MIB
@@ -187,6 +186,11 @@ class Revisions:
             context = self._kube.context
             hint = f"delete this revision: {kubectl(context, self._namespace)} delete secret {name}"
             raise MeshkitError(f"Helm's Secret {name} is damaged", hint, scope=context) from None
+
+
+def format_version(chart: str, version: str, app_version: str) -> str:
+    """Return a text such as ``backend-0.2.0 (1.16.0)``."""
+    return f"{chart}-{version}" + (f" ({app_version})" if app_version else "")
 
 
 def _summarize(metadata: Manifest) -> Summary:

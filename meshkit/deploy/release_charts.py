@@ -43,11 +43,6 @@ class ChartArchive:
     contents: ChartContents
 
 
-def format_version(chart: str, version: str, app_version: str) -> str:
-    """Return a text such as ``backend-0.2.0 (1.16.0)``."""
-    return f"{chart}-{version}" + (f" ({app_version})" if app_version else "")
-
-
 def fetch(deployer: Deployer, release: Release, folder: Path, scratch: Path) -> ChartArchive:
     """Store a chart below ``scratch``. Paths start at ``folder``."""
     place = Path(tempfile.mkdtemp(dir=scratch))

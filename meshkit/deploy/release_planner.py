@@ -25,7 +25,6 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.session import Session
 from meshkit.deploy import (
     readiness,
-    release_charts,
     release_placement,
     release_preview,
     release_records,
@@ -33,7 +32,7 @@ from meshkit.deploy import (
 )
 from meshkit.deploy.app_yaml import Release
 from meshkit.deploy.helm_releases import MARK
-from meshkit.deploy.helm_revisions import Site
+from meshkit.deploy.helm_revisions import Site, format_version
 from meshkit.deploy.readiness import UNWATCHED
 from meshkit.deploy.release_charts import APIS, ChartArchive
 from meshkit.deploy.release_placement import Candidates, MeasureLatency
@@ -76,7 +75,7 @@ class Planner:
             session.observe(Note(f"no longer chosen, but keeps its release until you run: {command}", name))
         session = self.found.open(release.namespace, chosen)
         self._check_selectors(release, session.clusters)
-        version = release_charts.format_version(chart.name, chart.version, chart.app_version)
+        version = format_version(chart.name, chart.version, chart.app_version)
         extent = Extent(tuple(chosen), skipped, federation=newest.extent.federation)
         return self._complete(
             Plan(release=release, version=version, session=session, targets={}, reasons=reasons, extent=extent),

@@ -37,7 +37,7 @@ class Faults:
         self.denied.add((verb, resource))
 
     def allows(self, verb: str, resource: str) -> bool:
-        return (verb, resource) not in self.denied
+        return not self.denied if verb == "*" else (verb, resource) not in self.denied
 
     def check(self, method: str = "get", resource: str = "") -> None:
         """Raise the error for a call of ``method`` on ``resource``, if there is one."""

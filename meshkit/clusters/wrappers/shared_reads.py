@@ -28,8 +28,10 @@ MAX_AGE_S = 2.0
 SINGLE_NAMESPACES = 3
 """The number of namespaces that get their own request. For a list of all, the API server examines each object."""
 
-PROXY_KINDS = frozenset({"Deployment", "NetworkPolicy", "Pod"})
-"""The kinds that checks read in each namespace with proxies. Others, such as Secrets, are never listed everywhere."""
+PROXY_KINDS = frozenset(
+    {"Deployment", "NetworkPolicy", "Pod", "PodDisruptionBudget", "Role", "RoleBinding", "ServiceAccount"}
+)
+"""The kinds that checks and plans read in each namespace with proxies. Secrets and ConfigMaps can be large."""
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ meshkit creates no namespace for a team, except in the new clusters of a recover
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -66,7 +66,30 @@ def is_needed(context: Context) -> bool:
     return any(context.try_each(partial(read_index, context))[0].values())
 
 
-def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ...]:
+def create_step(required: Collection[Place] | None = None, admission: Admission = OPTIONAL) -> Step[Context]:
+    """Return a step that updates all proxies, and waits until the ``required`` ones use the desired state.
+
+    By default, it waits for all proxies, but requires only the shared ones. ``context.skipped`` gets the other errors.
+    """
+    unchanged: set[Place] = set()
+
+    def plan_step(context: Context) -> tuple[Change, ...]:
+        unchanged.clear()
+        return plan(context, required or (), on_unchanged=unchanged.add)
+
+    return Step(
+        name=TASK,
+        result="the proxies of exposed Services are up to date",
+        plan=plan_step,
+        act=lambda context: _act(context, required, admission, unchanged),
+        expected_s=12,
+        describe_gaps=proxy_namespaces.describe_skipped,
+    )
+
+
+def plan(
+    context: Context, required: Collection[Place] = (), on_unchanged: Callable[[Place], None] = lambda _: None
+) -> tuple[Change, ...]:
     """Return the changes of Kubernetes objects, and warn of the namespaces that can't get them.
 
     Raise UsageError if a change would overwrite an object of the user in a ``required`` namespace.
@@ -77,7 +100,10 @@ def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ..
         dc = context.get_cluster(place.datacenter)
         for text in proxy_config.list_policy_warnings(context.federation, dc, place):
             context.observe(Note(f"warning: {text}", dc.name))
-        return [*proxy_updates.describe(context, place), *takeover_steps.describe(context, place)]
+        found = [*proxy_updates.describe(context, place), *takeover_steps.describe(context, place)]
+        if not found:
+            on_unchanged(place)
+        return found
 
     unused = list_unused(context)
     changes = [Change("delete", f"proxies in namespace {each.namespace}", each.datacenter) for each in unused]
@@ -93,11 +119,8 @@ def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ..
     return (*changes, Change("verify", "tokens, intentions and pods of the proxies"))
 
 
-def act(context: Context, required: Collection[Place] | None = None, admission: Admission = OPTIONAL) -> None:
-    """Bring all proxies to the desired state, and wait until the ``required`` ones use it.
-
-    By default, wait for all proxies, but require only the shared ones. ``context.skipped`` gets the other errors.
-    """
+def _act(context: Context, required: Collection[Place] | None, admission: Admission, unchanged: set[Place]) -> None:
+    """Bring the proxies to the desired state. The plan has just compared the objects of the ``unchanged`` ones."""
     places = find_places(context.federation.all_exposures)
     shared = context.federation.shared_places
     awaited = places if required is None else required
@@ -106,10 +129,18 @@ def act(context: Context, required: Collection[Place] | None = None, admission: 
     _prepare_takeovers(context, {place for found in listed.values() for place in found})
     context.each(partial(server_policy.update, context))
     proxy_credentials.write_tokens(context)
-    absent = proxy_namespaces.find_absent(context, places)
+    due = [place for place in places if place in awaited or place not in unchanged]
+    absent = proxy_namespaces.find_absent(context, due)
     proxy_namespaces.warn_of_absent(context, {place: absent[place] for place in shared if place in absent})
-    present = [place for place in places if place not in absent]
-    addresses, errors = proxy_namespaces.try_each(context, partial(proxy_updates.install, context), present)
+
+    def install(place: Place) -> str:
+        if place in unchanged:
+            proxy_credentials.write_secret(context, place)
+        else:
+            proxy_updates.install(context, place)
+        return proxy_updates.read_address(context, place)
+
+    addresses, errors = proxy_namespaces.try_each(context, install, [place for place in due if place not in absent])
     call_each(lambda place: register(context, place.datacenter, get_identity(place), addresses[place]), addresses)
     copies = traffic_rules.read(context)
     rules = file_weights.add(copies.newest.limit_to(context.federation), context.federation)
@@ -136,16 +167,6 @@ def _prepare_takeovers(context: Context, places: Collection[Place]) -> None:
     affected = [place for place in places if marked.get(place) or taken_services.list_wanted(context, place)]
     _, errors = proxy_namespaces.try_each(context, partial(takeover_steps.prepare, context), affected)
     proxy_namespaces.raise_all([*errors.values()])
-
-
-STEP = Step(
-    name=TASK,
-    result="the proxies of exposed Services are up to date",
-    plan=plan,
-    act=act,
-    expected_s=12,
-    describe_gaps=proxy_namespaces.describe_skipped,
-)
 
 
 def find_required(context: Context, exposed: Sequence[Exposure], named: Collection[Place] = ()) -> list[Place]:

@@ -257,10 +257,9 @@ def _apply(context: Context, place: Place, changes: Iterable[ObjectChange]) -> N
             kube.apply(manifest)
 
 
-def install(context: Context, place: Place) -> str:
-    """Write the objects that differ, and return the address of the proxies' Service."""
+def install(context: Context, place: Place) -> None:
+    """Write the objects that differ."""
     dc = context.get_cluster(place.datacenter)
-    kube = context.kube[place.datacenter]
     changes = list(compare(context, dc, place))
     proxy_credentials.write_secret(context, place)
     for action, ref, manifest in changes:
@@ -269,5 +268,10 @@ def install(context: Context, place: Place) -> str:
     _apply(context, place, changes)
     if changes and _list_headless(context, place):  # only now do new members have their addresses
         _apply(context, place, compare(context, dc, place))
-    address: str = get_value(kube.get(Ref("Service", PROXY, place.namespace)), "spec.clusterIP")
+
+
+def read_address(context: Context, place: Place) -> str:
+    """Return the address of the proxies' Service."""
+    service = context.kube[place.datacenter].get(Ref("Service", PROXY, place.namespace))
+    address: str = get_value(service, "spec.clusterIP")
     return address

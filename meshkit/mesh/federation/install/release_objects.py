@@ -7,7 +7,7 @@ chart no longer has. The user must approve that first.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from meshkit.base.kubernetes import get_value, merge_values
@@ -19,6 +19,7 @@ from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_togeth
 from meshkit.clusters.protected_objects import ProtectedObjects
 from meshkit.deploy import field_managers, helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.deploy.helm_revisions import Revisions
 from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
 from meshkit.mesh.consul.consul_names import CONSUL_RELEASE, GATEWAY, KEEPER, PROBE, SERVERS
 from meshkit.mesh.federation.charts.chart_choice import get_chart
@@ -39,7 +40,7 @@ def find_hidden_damage(
 ) -> Iterator[Change]:
     """Yield a stopped mesh probe, deleted ConfigMaps that new pods need, and edits. Requests can work despite these.
 
-    Unlike ``find_damage``, this runs helm only if people have written to a workload or to one of its ConfigMaps.
+    Unlike ``find_damage``, this reads the releases only if people have written to a workload or its ConfigMaps.
     """
     if context.federation.gitops:
         return
@@ -92,7 +93,7 @@ def _examine_releases(
 def _examine_release(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Change]:
     if not helm_releases.is_packaged(release.chart) or helm_releases.find_change(context, datacenter, release):
         return []
-    rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
+    rendered = _read_objects(context, datacenter, release)
     objects = [each for each in rendered if not mesh_releases.is_hook(each) and not _is_stopped(each)]
     refs = [Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace) for each in objects]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
@@ -104,6 +105,14 @@ def _examine_release(context: Context, datacenter: Datacenter, release: ReleaseS
         elif edits := _list_edits(wanted, live):
             changes.append(Change("update", f"{ref.kind} {ref.name}", datacenter.name, f"edited: {', '.join(edits)}"))
     return changes
+
+
+def _read_objects(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> Sequence[Manifest]:
+    """Return the objects of a current release. Run helm only if it doesn't store its revisions in Secrets."""
+    revisions = Revisions(context.kube[datacenter.name], datacenter.namespace, release.name)
+    if stored := revisions.read(max(revisions.list_statuses(), default=0)).objects:
+        return stored
+    return context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
 
 
 def _list_edits(wanted: Manifest, live: Manifest) -> list[str]:

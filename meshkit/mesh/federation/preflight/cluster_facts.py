@@ -158,9 +158,12 @@ def observe(kube: Kube, datacenter: Datacenter, clock: Clock, for_chart: Sequenc
 
 
 def _find_missing_permissions(kube: Kube, needed: Sequence[Permission]) -> tuple[Permission, ...]:
-    """Return the permissions that the credentials lack. Check them concurrently, because there are many."""
-    answers = call_each(kube.can, needed, limit=REVIEWS_AT_ONCE)
-    return tuple(p for p, allowed in zip(needed, answers, strict=True) if not allowed)
+    """Return the permissions that the credentials lack. One question settles a namespace in which they allow all."""
+    namespaces = {each.namespace for each in needed if each.namespace}
+    settled = {namespace for namespace in namespaces if kube.can(Permission("*", "*", "*", namespace))}
+    asked = [each for each in needed if each.namespace not in settled]
+    answers = call_each(kube.can, asked, limit=REVIEWS_AT_ONCE)
+    return tuple(each for each, allowed in zip(asked, answers, strict=True) if not allowed)
 
 
 def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> ClusterFacts:
