@@ -17,9 +17,21 @@ def _apart(word: str) -> str:
     return rf"{word}(?:(?<![A-Za-z0-9]{word})|(?<=\\[nrt]{word})|{camel})"
 
 
-PASSWORDS = (
-    r"password|passwd|passphrase|passcode|secret[_-]?id|client[_-]?secret|(?:api|access|account|private|gossip)[_-]?key"
-    r"|access[_-]?key[_-]?id"
+def _any_of(*words: str) -> str:
+    """Return a pattern for patterns that start with a letter. Testing that letter first halves the time of a search."""
+    return f"(?=[{''.join(word[0] for word in words)}])(?:{'|'.join(words)})"
+
+
+def _name_keys(*kinds: str) -> list[str]:
+    return [f"{kind}[_-]?key" for kind in kinds]
+
+
+PASSWORDS = _any_of(
+    "pass(?:word|wd|phrase|code)",
+    "secret[_-]?id",
+    "client[_-]?secret",
+    *_name_keys("api", "access", "account", "private", "gossip"),
+    "access[_-]?key[_-]?id",
 )
 SHORT = rf"{_apart('pwd')}|{_apart('pass')}(?<![A-Za-z] pass)"
 """Words for passwords that can also have another meaning, as in "second pass: 3 files"."""
@@ -27,8 +39,11 @@ SHORT = rf"{_apart('pwd')}|{_apart('pass')}(?<![A-Za-z] pass)"
 TOKENS = r"token|secret|encrypt"
 """Words in the names of secret fields that also precede colons in Consul's log, as in "resolving token: error"."""
 
-APART = "|".join(map(_apart, TOKENS.split("|")))
-KEYS = r"(?:secret|encryption|signing|master|auth|shared|storage|session|hmac)[_-]?key|credentials?"
+APART = _any_of(*map(_apart, TOKENS.split("|")))
+KEYS = _any_of(
+    *_name_keys("secret", "encryption", "signing", "master", "auth", "shared", "storage", "session", "hmac"),
+    "credentials?",
+)
 """Names of fields that contain either a secret, or only the name of a file or key, as in Helm's values."""
 
 BLANKS = r"(?:\s|\\+[nrt])*"
@@ -95,7 +110,8 @@ COOKIE = r"[^\s\"'\\,;=<]{1,256}+=(?:<redacted: [^<>]*>|\\*\"[^\s\"'\\,;]*\\*\"|
 COOKIES = rf"(?i)((?<!set-)cookie{MARKS}(?:{QUOTE})?){COOKIE}(?:;\s*{COOKIE})*"
 
 NAMED = (
-    rf"(?i)((?<![\w-])(?:name|key){MARKS}(?:{QUOTE})?(?:[\w.-]*(?:{PASSWORDS}|{TOKENS}|{SHORT}|{KEYS})[\w.-]{{0,32}}"
+    rf"(?i)((?=[nk])(?<![\w-])(?:name|key){MARKS}(?:{QUOTE})?"
+    rf"(?:[\w.-]*(?:{PASSWORDS}|{TOKENS}|{SHORT}|{KEYS})[\w.-]{{0,32}}"
     rf"(?<!file)(?<!path)(?<!name)|authorization|cookie)(?:{QUOTE})?,?{BLANKS}(?:{QUOTE})?value{MARKS}{OPEN}?){VALUE}"
 )
 """Pattern for a secret in separate ``name`` and ``value`` fields, as in environment variables and Envoy's headers."""

@@ -33,7 +33,7 @@ from meshkit.base.kubernetes import LAST_APPLIED
 from meshkit.base.model.exposure import SHARED_NAMESPACE, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Consul, Manifest
-from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_each, collect_together
 from meshkit.diagnosis.health import federation_issues, health_reader
 from meshkit.diagnosis.health.health_evaluator import evaluate
 from meshkit.diagnosis.support.bundle_content import Bundle, File, Redactor, UnavailableItem
@@ -97,7 +97,7 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
         gaps += [UnavailableItem(f"requests of {place}", why) for place, why in requests.missing.items()]
     context.observe(Progress(TASK, "reading objects, events and logs"))
     listed = [dc for dc in context.federation.datacenters if dc.name not in unlisted]
-    found = context.each(lambda dc: list(_read_datacenter(context, dc, since_s)), listed)
+    found = context.each(lambda dc: _read_datacenter(context, dc, since_s), listed)
     parts = [_list_versions(), *(part for parts in found.values() for part in parts)]
     return Bundle(
         federation=context.federation.name,
@@ -169,12 +169,14 @@ def _decode_secret(secret: Manifest) -> Iterator[tuple[str, str]]:
             yield key, str(encoded)  # binary values occur elsewhere only as base64
 
 
-def _read_datacenter(context: Context, dc: Datacenter, since_s: float) -> Iterable[File | UnavailableItem]:
-    yield from read_cluster(context, dc, since_s)
-    yield from read_consul(context, dc)
-    yield from _read_envoys(context, dc)
-    yield from read_proxies(context, dc, since_s)
-    yield from _read_controller(context, dc, since_s)
+def _read_datacenter(context: Context, dc: Datacenter, since_s: float) -> list[File | UnavailableItem]:
+    return collect_together(
+        partial(read_cluster, context, dc, since_s),
+        partial(read_consul, context, dc),
+        partial(_read_envoys, context, dc),
+        partial(read_proxies, context, dc, since_s),
+        partial(_read_controller, context, dc, since_s),
+    )
 
 
 def _list_versions() -> File:
