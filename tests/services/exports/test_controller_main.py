@@ -3,6 +3,7 @@
 import threading
 from contextlib import suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -90,6 +91,22 @@ def test_answers_and_silence_of_other_cluster_are_stored(api, controller):
     assert b'meshkit_controller_failures_total{task="cluster eks"}' in b"".join(controller.get_metrics({}).parts)
     api.broken.clear()
     until(lambda: not api.read_state().problems, "the recovery")
+
+
+def test_pause_grows_only_while_passes_change_the_proxies(api, monkeypatch):
+    pauses = []
+    made = controller_main.Controller(api)
+    for name in WATCHES:
+        list(made._follow(name))
+    monkeypatch.setattr(made, "_update_peers", lambda _: None)
+    peer = made.peers["eks"] = SimpleNamespace(entries=[], silence=None)
+
+    for count in (1, 2, 3, 4, 5, 5):
+        peer.entries = [replace(ENTRY, name=f"backend-{number}") for number in range(count)]
+        made.changed.set()
+        pauses.append(made._reconcile() / controller_main.PAUSE_S)
+
+    assert pauses == [2, 4, 8, 16, 16, 1]
 
 
 ENTRY = Entry("eks", "shop", "backend", "2030-01-01T00:00:00Z", CLUSTER_SET_IP, [Port("http", 80)])

@@ -99,6 +99,9 @@ class Subscriber:
 PAUSE_S = 0.2
 """The pause after a pass, in which its own writes and further changes arrive."""
 
+MAX_DOUBLINGS = 4
+"""While passes keep changing the proxies' configuration, that pause doubles, because the proxies load all of it."""
+
 RETRY_S = 1.0
 REFUSED_S = 5.0
 IDLE_S = 60.0
@@ -189,17 +192,18 @@ class Controller:
             raise ProgramError(f"Service {service} not created yet")
         return f"{found['spec']['clusterIP']}:{CONTROLLER_PORT}"
 
-    def _reconcile(self) -> None:
-        """Wait until a pass is due, and run it. The first one needs the lists of all watches."""
+    def _reconcile(self) -> float:
+        """Wait until a pass is due, run it, and return the pause. The first one needs the lists of all watches."""
         self.changed.wait(self._wait_s)
         self.changed.clear()
         if len(self._found) < len(WATCHES):
-            return
+            return PAUSE_S
         before = self._reconciler.failures
         self._wait_s = RETRY_S  # also applies if the pass raises an error
         self._run_pass()
         if self._reconciler.failures == before:
             self._wait_s = REFUSED_S if before or self._reconciler.has_deferred else IDLE_S
+        return PAUSE_S * (1 << min(self._reconciler.reloads, MAX_DOUBLINGS))
 
     def _run_pass(self) -> None:
         settings = self._reconciler.read_settings()

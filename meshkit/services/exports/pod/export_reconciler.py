@@ -46,6 +46,8 @@ class Reconciler:
         """The denials that the next pass applies. Until they are set, it keeps the stored ones."""
         self.has_deferred = False
         """Whether the last pass has left writes to the next one."""
+        self.reloads = 0
+        """The number of passes in a row that have changed the proxies' configuration."""
         self.failures: Mapping[str, str] = {}
         """The writes that the API server has refused in the last pass. The next pass stores them as problems."""
 
@@ -94,7 +96,8 @@ class Reconciler:
             manual_services=manual,
             denials=state.denials,  # meshkit deny waits for these
         )
-        writer.apply(exposure_objects.create_document(PROXY, SHARED_NAMESPACE, config), old_config)
+        new_config = writer.apply(exposure_objects.create_document(PROXY, SHARED_NAMESPACE, config), old_config)
+        self.reloads = 0 if new_config is old_config else self.reloads + 1
 
         importer = Importer(writer, found)
         self._attempts = importer.write_imports([plan.services[name] for name in state.imported], self._attempts)
