@@ -48,6 +48,13 @@ def pytest_collection_finish() -> None:
         os.sched_setaffinity(0, {cores[int(worker.removeprefix("gw")) % len(cores)]})
 
 
+@pytest.fixture(scope="module", autouse=True)
+def collect_garbage() -> Iterator[None]:
+    """Make a module's unclosed files and sockets fail that module, and not a random later test."""
+    yield
+    gc.collect()
+
+
 @pytest.fixture(scope="session", autouse=True)
 def stable_examples() -> Iterator[None]:
     """Keep the constants of imported modules out of derandomized examples, because any change would alter them.

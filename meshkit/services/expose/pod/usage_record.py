@@ -30,6 +30,9 @@ MAX_ADDRESSES = 50
 RECENT_S = 30.0
 """An address gets the namespace of its pod only within this time, because another pod may have it later."""
 
+CONNECTIONS_S = 10.0
+"""The time between two readings of the open connections, for which the kernel searches all sockets of the node."""
+
 
 class Usage(TypedDict):
     """An exposure's last uses as Unix times, by namespace and by address. None since ``since`` is missing."""
@@ -48,6 +51,7 @@ class UsageRecord:
         self._lock = threading.Lock()
         self._exposures = defaultdict[str, Usage](lambda: Usage(since=time.time(), namespaces={}, addresses={}))
         self._siblings: frozenset[str] = frozenset()
+        self._connections_due = 0.0
 
     def add(self, key: str, address: str, began_at: float, used_at: float) -> None:
         """Count a connection to an import that has carried data."""
@@ -64,7 +68,8 @@ class UsageRecord:
         """Add the open connections, find the namespaces of addresses, and drop the exposures that have ended."""
         snapshot = self._state.get()
         view = snapshot.applied.view
-        if view.imports:
+        if view.imports and time.monotonic() >= self._connections_due:
+            self._connections_due = time.monotonic() + CONNECTIONS_S
             self._add_open_connections({each["listen"]: each["key"] for each in view.imports})
         imported = {each["exposure"] for each in view.imports}
         has_lost_sibling = bool(self._siblings - view.proxy_addresses)
@@ -80,6 +85,7 @@ class UsageRecord:
 
     def create_page(self) -> dict[str, Usage]:
         """Return the current record by exposure."""
+        self._connections_due = 0.0
         self()
         with self._lock:
             return {
