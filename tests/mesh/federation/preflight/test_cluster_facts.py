@@ -204,3 +204,18 @@ def test_storage_class_from_values(world: FakeFederation) -> None:
     assert (seen.storage_class, seen.wanted_storage_class) == ("standard", "standard")
     other = replace(dc, values={"server": {"storageClass": "fast"}})
     assert cluster_facts.observe(world.clusters["aks"], other, world.clock).storage_class == ""
+
+
+@pytest.mark.parametrize("denied", [set(), {("delete", "secrets")}])
+def test_only_limited_credentials_are_asked_for_each_permission(denied, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = FakeCluster("aks")
+    cluster.faults.denied = denied
+    asked = []
+    can = cluster.can
+    monkeypatch.setattr(cluster, "can", lambda permission: asked.append(permission) or can(permission))
+
+    facts = cluster_facts.observe(cluster, DC, FakeClock())
+
+    needed = cluster_facts.get_required_permissions(DC.namespace)
+    assert {(each.verb, each.resource) for each in facts.refused} == denied
+    assert {*asked} & {*needed} == {each for each in needed if denied or not each.namespace}
