@@ -118,7 +118,7 @@ def test_run_survives_election_at_any_write_to_consul(tmp_path, monkeypatch, mom
 
 
 def test_run_continues_after_two_interruptions(world: FakeFederation) -> None:
-    for place in (12, 4):
+    for place in (28, 4):  # the Secrets are written in any order, and the first run writes most of them
         with pytest.raises(Killed):
             runner.run(world.context(killer=Killer(place, "after")))
     before = read_secrets(world)
