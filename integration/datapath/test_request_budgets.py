@@ -121,7 +121,11 @@ def test_budget_has_the_count_of_the_client_across_a_restart_of_the_agent(each_m
     (budget,) = report.budgets
     assert (budget.series.source, budget.series.service) == ("aks", f"{NAMESPACE}/web")
     assert (budget.counted, budget.failed) == (received.total(), received[500] + received[503]) == (60, 7)
-    assert pause_s <= budget.unmeasured_s <= report.period_s - 12
+    measured = [(each.begin, each.reasons.get("measured_s", 0)) for each in report.request_windows]
+    assert sum(seconds for _, seconds in measured) >= 12
+    # At each quarter of an hour, the agent merges its windows into one that begins before the test.
+    certain_s = sum(seconds for begin, seconds in measured if begin >= began)
+    assert pause_s <= budget.unmeasured_s <= report.period_s - certain_s + 0.001
     assert not report.succeeded
 
 
