@@ -38,6 +38,12 @@ def show(chromium: Browser, address: str, **options: Any) -> None:
     until(lambda: chromium.run("return !!document.querySelector('.view .verdict')"))
 
 
+def wait_for_paint(chromium: Browser) -> None:
+    """Wait until the current view is on the screen. Chromium reports its layout shifts only then."""
+    chromium.run("window.painted = false; requestAnimationFrame(() => setTimeout(() => { window.painted = true; }))")
+    until(lambda: chromium.run("return window.painted"))
+
+
 def open_view(chromium: Browser, path: str) -> None:
     """Open another view of the page as a link does."""
     chromium.run(

@@ -26,6 +26,7 @@ const isUsable = (each) => {
 return [...document.querySelectorAll(".top :is(button, nav a, label), #clusters button")]
   .filter((each) => !isUsable(each)).map((each) => each.textContent);
 """
+LINK_PLACES = 'return [...document.querySelectorAll(".top nav a")].map((each) => each.getBoundingClientRect().x)'
 MAP = """
 const visible = (selector) => [...document.querySelectorAll(selector)].filter((each) => each.checkVisibility());
 const getScale = (each) => each.closest("svg")?.getScreenCTM().a ?? 1;
@@ -47,6 +48,15 @@ def save(chromium):
     chromium.run(RECORD_FILES)
     chromium.click("[data-action=save]")
     return until(lambda: chromium.run("return window.files[0]?.text()"))
+
+
+def test_links_of_the_bar_keep_their_places_in_each_view(chromium):
+    with serving(create_world(2)) as server:
+        show(chromium, server.create_address())
+        before = chromium.run(LINK_PLACES)
+        for path in ("/releases", "/services", "/clusters", "/events"):
+            open_view(chromium, path)
+            assert chromium.run(LINK_PLACES) == before
 
 
 @pytest.mark.parametrize("width", [375, 800, 992, 1400])

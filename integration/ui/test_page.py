@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from browser import Browser
 from contrast import CONTRAST, MIN_CONTRAST
-from ui.page import SHIFTS, is_down, open_view, press_until, show, until
+from ui.page import SHIFTS, is_down, open_view, press_until, show, until, wait_for_paint
 
 from meshkit.base.errors import MeshkitError
 from meshkit.cli.ui import _open_browser
@@ -167,6 +167,7 @@ def test_refreshes_shift_nothing(chromium: Browser) -> None:
     down = "return document.querySelector('td.down')?.textContent"  # the cell can be missing for a moment
     with serving(world) as server:
         show(chromium, server.create_address(), height=1800)  # only visible shifts count
+        wait_for_paint(chromium)
         chromium.run(SHIFTS)
         for _ in range(10):
             before = chromium.run(down)
