@@ -5,6 +5,7 @@ import hashlib
 import select
 import socket
 import struct
+import sys
 import termios
 import threading
 import time
@@ -132,18 +133,25 @@ def is_closed(connection):
     return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_CLOSE
 
 
+def count_unconfirmed(connection):
+    """Return the number of sent bytes that the other kernel has not confirmed."""
+    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+
+
 def wait_for_confirmation(connection):
     """Wait until the other kernel has confirmed all bytes and the half-close, or the connection has failed."""
     deadline = time.monotonic() + (connection.gettimeout() or WAIT_S)
-    while any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))) and not is_closed(connection):
+    while count_unconfirmed(connection) and not is_closed(connection):
         assert time.monotonic() < deadline, "the other end takes no more bytes"
         time.sleep(0.005)
 
 
 def fill(connection):
-    """Send zeros until the path to the other end, which doesn't read, has taken none for half a second."""
+    """Send zeros until the path to the other end, which doesn't read, has taken none for half a second. Count them."""
+    count = 0
     while find_ready([connection], 0.5, select.POLLOUT):
-        connection.send(bytes(1 << 16))
+        count += connection.send(bytes(1 << 16))
+    return count
 
 
 def call(port):

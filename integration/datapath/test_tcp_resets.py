@@ -1,13 +1,15 @@
 """Test that an application's reset arrives as a reset, after the bytes that a direct connection would deliver."""
 
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from datapath.mesh import wait_for
+from datapath.mesh import reserve_port, wait_for
 from datapath.relays import list_sockets, pause_relay, wait_for_failures
 from datapath.sockets import (
     RESET,
     Server,
+    count_unconfirmed,
     describe,
     fill,
     is_closed,
@@ -16,6 +18,8 @@ from datapath.sockets import (
     wait_for_confirmation,
 )
 from datapath.tcp_scripts import NOISE
+
+from meshkit.base.model.exposure import ExposedPort, Source
 
 
 @pytest.fixture
@@ -54,6 +58,20 @@ def test_reset_waits_for_slow_reader(mesh, server, who):
     reset(resetting)
     pauses = [(position, 0.2) for position in range(0, len(data), 50_000)]
     assert receive(other, pauses=pauses) == describe(data, RESET)
+
+
+def test_reset_of_external_host_follows_all_bytes_of_a_large_receive_buffer(mesh, server):
+    ports = (ExposedPort("", server.port, "tcp", reserve_port()),)
+    mesh.expose("external", "tcp", {"sources": (Source("eks", "127.0.0.1"),), "ports": ports}, eks=[])
+    client, serving = server.open_pair(ports[0].proxy_port)
+    with ThreadPoolExecutor() as pool:  # the kernel enlarges the buffer during a fast transfer
+        pool.submit(serving.sendall, NOISE)
+        assert receive(client, len(NOISE)) == describe(NOISE, "open")
+    confirmed = fill(serving) - count_unconfirmed(serving)
+    reset(serving)
+    received = receive(client)
+    assert received.size >= confirmed
+    assert received.ending == RESET
 
 
 def test_reset_reaches_end_that_never_reads(mesh, server):

@@ -7,7 +7,14 @@ local events: PING for the loss of the lane, and PONG for the application's next
 from __future__ import annotations
 
 from meshkit.services.expose.pod.relay import frames
-from meshkit.services.expose.pod.relay.flows import MAX_WINDOW, OVERDRAFT, CallingFlow, Flow, ServingFlow, StreamTable
+from meshkit.services.expose.pod.relay.flows import (
+    MAX_WINDOW,
+    SERVER_OVERDRAFT,
+    CallingFlow,
+    Flow,
+    ServingFlow,
+    StreamTable,
+)
 from meshkit.services.expose.pod.relay.frames import POSITION, POSITIONS, ProtocolError, Reason, Request, encode
 
 INSTANCE = b"instance"
@@ -69,7 +76,7 @@ class Side:
                 self.flow.give_up(Reason.CUT)
         if flow := self.flow:
             assert 0 <= flow.kept.size <= min(flow.sent, MAX_WINDOW)
-            assert 0 <= flow.unread.size <= min(flow.received, MAX_WINDOW + OVERDRAFT)
+            assert 0 <= flow.unread.size <= min(flow.received, MAX_WINDOW + SERVER_OVERDRAFT)
             if flow.is_finished:
                 self._replace_flow()
 

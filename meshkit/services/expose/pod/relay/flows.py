@@ -32,6 +32,9 @@ MAX_STEP = 1 << 20
 OVERDRAFT = 1 << 20
 """The bytes beyond its credit that a relay may send from a failed connection, so that the reset can follow at once."""
 
+SERVER_OVERDRAFT = 64 << 20
+"""The same for a serving relay. Linux can enlarge the buffer of a connection to an external host to half of this."""
+
 Output = Callable[[int, bytes], None]
 """Sends a frame of a kind with a payload."""
 
@@ -39,7 +42,9 @@ Output = Callable[[int, bytes], None]
 class Flow:
     """One relay's half of a stream. Without an output, it only stores what the application sends."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, overdraft: int, other_overdraft: int) -> None:
+        self.overdraft = overdraft
+        self._other_overdraft = other_overdraft
         self.sent = 0
         self.kept = ByteQueue()
         """The last bytes sent, which the other relay has not confirmed."""
@@ -142,7 +147,7 @@ class Flow:
             raise ProtocolError("unexpected frame")
 
     def _receive_data(self, data: bytes) -> None:
-        if self.has_got_end or self.received + len(data) > self._granted + OVERDRAFT:
+        if self.has_got_end or self.received + len(data) > self._granted + self._other_overdraft:
             raise ProtocolError("data beyond the end or the credit")
         self.received += len(data)
         self.needs_confirmation = True
@@ -194,7 +199,7 @@ class CallingFlow(Flow):
     """The half of the relay that has accepted the client. ``request`` has the fields for the first OPEN."""
 
     def __init__(self, request: Request) -> None:
-        super().__init__()
+        super().__init__(overdraft=OVERDRAFT, other_overdraft=SERVER_OVERDRAFT)
         self.is_known = False
         self.turns = 0
         self.request = request
@@ -259,7 +264,7 @@ class ServingFlow(Flow):
     """The half of the relay that connects to the application."""
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__(overdraft=SERVER_OVERDRAFT, other_overdraft=OVERDRAFT)
         self.turn = -1
         self.was_abandoned = False
 

@@ -123,7 +123,7 @@ class ExportSettings(TypedDict):
     targets: list[tuple[str, int]]
     is_host: bool
     is_distant: bool
-    """Whether connections need a large buffer. A reset can then discard the bytes in it that exceed the overdraft."""
+    """Whether connections may have a long round trip, and so need a large buffer."""
     skips_pods: bool
     has_affinity: bool
 

@@ -22,7 +22,7 @@ from typing import Generic, TypeVar
 
 from meshkit.services.expose.pod.relay import event_loop, frames
 from meshkit.services.expose.pod.relay.event_loop import FAILED, GRACEFUL, HUNG_UP, READABLE, WRITABLE, Timer, Watch
-from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW, OVERDRAFT, Flow
+from meshkit.services.expose.pod.relay.flows import FIRST_WINDOW, Flow
 from meshkit.services.expose.pod.relay.frames import Reason
 from meshkit.services.expose.pod.relay.lanes import Lane
 from meshkit.services.expose.pod.relay.relay_contract import RECEIVE_BYTES, Ending
@@ -210,7 +210,7 @@ class Stream(ABC, Generic[FlowKind]):
         """Pass on what a failed socket holds, and then the reset. ``taken_error`` is one that another call has got."""
         flow = self.flow
         with suppress(OSError):
-            while self._watch and flow.is_sending and flow.room + OVERDRAFT >= len(BUFFER):
+            while self._watch and flow.is_sending and flow.room + flow.overdraft >= len(BUFFER):
                 if count := self._watch.socket.recv_into(BUFFER):
                     flow.send(bytes(BUFFER[:count]))
                     continue

@@ -114,7 +114,7 @@ class Stream:
         if not self.is_connected:
             return
         if self.flow.is_sending:
-            self._send(min(count, self.flow.room + flows.OVERDRAFT))
+            self._send(min(count, self.flow.room + self.flow.overdraft))
             if self.written == len(self.plan) and count % 2:
                 self._end()
         self.abort(Reason.RESET)
@@ -438,9 +438,9 @@ class Model:
     def _check_limits(self) -> None:
         for stream in self._list_active():
             flow = stream.flow
-            assert max(flow.kept.size, flow.unread.size) <= flows.MAX_WINDOW + flows.OVERDRAFT
+            assert max(flow.kept.size, flow.unread.size) <= flows.MAX_WINDOW + flows.SERVER_OVERDRAFT
             if not flow.is_open:  # otherwise, a restart would exceed the credit of the next pod
-                assert flow.sent <= flows.FIRST_WINDOW + (flows.OVERDRAFT if stream.has_failed else 0)
+                assert flow.sent <= flows.FIRST_WINDOW + (flow.overdraft if stream.has_failed else 0)
 
 
 def _check_outcome(client: CallingStream) -> None:

@@ -13,6 +13,7 @@ from meshkit.services.expose.pod.relay.flows import (
     FIRST_WINDOW,
     MAX_WINDOW,
     OVERDRAFT,
+    SERVER_OVERDRAFT,
     CallingFlow,
     Flow,
     ServingFlow,
@@ -40,7 +41,8 @@ class Frames(list[tuple[int, bytes]]):
 @pytest.fixture
 def small_windows(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shrink the limits, so that a few steps reach them."""
-    for name, size in {"FIRST_WINDOW": 16, "MAX_WINDOW": 256, "MAX_STEP": 32, "OVERDRAFT": 32}.items():
+    sizes = {"FIRST_WINDOW": 16, "MAX_WINDOW": 256, "MAX_STEP": 32, "OVERDRAFT": 32, "SERVER_OVERDRAFT": 64}
+    for name, size in sizes.items():
         monkeypatch.setattr(flows, name, size)
     monkeypatch.setattr(byte_queues, "SMALL_BYTES", 4)
 
@@ -140,7 +142,7 @@ def test_caller_that_gives_up_sends_reset_that_it_has_held_back() -> None:
 @pytest.mark.parametrize(
     "received",
     [
-        [(frames.DATA, bytes(FIRST_WINDOW + OVERDRAFT)), (frames.DATA, b"a")],
+        [(frames.DATA, bytes(FIRST_WINDOW + OVERDRAFT)), (frames.DATA, bytes(SERVER_OVERDRAFT))],
         [(frames.END, b""), (frames.DATA, b"a")],
         [(frames.END, b""), (frames.DONE, b"")],
         [(frames.CREDIT, POSITIONS.pack(1, FIRST_WINDOW))],
