@@ -18,7 +18,10 @@ def _apart(word: str) -> str:
 
 
 def _any_of(*words: str) -> str:
-    """Return a pattern for patterns that start with a letter. Testing that letter first halves the time of a search."""
+    """Return a pattern that matches one of these patterns, each of which must start with a plain letter.
+
+    It first looks ahead for those letters, which halves the time of a search.
+    """
     return f"(?=[{''.join(word[0] for word in words)}])(?:{'|'.join(words)})"
 
 
@@ -110,7 +113,7 @@ COOKIE = r"[^\s\"'\\,;=<]{1,256}+=(?:<redacted: [^<>]*>|\\*\"[^\s\"'\\,;]*\\*\"|
 COOKIES = rf"(?i)((?<!set-)cookie{MARKS}(?:{QUOTE})?){COOKIE}(?:;\s*{COOKIE})*"
 
 NAMED = (
-    rf"(?i)((?=[nk])(?<![\w-])(?:name|key){MARKS}(?:{QUOTE})?"
+    rf"(?i)({_any_of('name', 'key')}(?<![\w-]name)(?<![\w-]key){MARKS}(?:{QUOTE})?"
     rf"(?:[\w.-]*(?:{PASSWORDS}|{TOKENS}|{SHORT}|{KEYS})[\w.-]{{0,32}}"
     rf"(?<!file)(?<!path)(?<!name)|authorization|cookie)(?:{QUOTE})?,?{BLANKS}(?:{QUOTE})?value{MARKS}{OPEN}?){VALUE}"
 )

@@ -2,6 +2,7 @@
 
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.clusters import clients
 from meshkit.clusters.backends.client_protocols import Ref
 from meshkit.mesh.federation import runner
+from meshkit.services.expose import proxy_updates
 from meshkit.services.expose.pod.proxy_names import PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
@@ -262,3 +264,11 @@ def test_recover_creates_only_namespaces_of_used_exposures_in_new_cluster(run, w
     assert sorted(re.findall(r"created namespace (\w+) for", said)) == ["shop", "web"]
     assert world.clusters["aks"].find(Ref("Deployment", PROXY, "web"))
     assert not any(each.find(OLD) for each in world.clusters.values())
+
+
+def test_expose_compares_the_unchanged_proxies_of_another_namespace_once(run, monkeypatch):
+    compare = Mock(wraps=proxy_updates.compare)
+    monkeypatch.setattr(proxy_updates, "compare", compare)
+    run(EXPOSE)
+    places = [str(call.args[2]) for call in compare.call_args_list]
+    assert [places.count(each) for each in ("aks/old", "eks/old")] == [1, 1]

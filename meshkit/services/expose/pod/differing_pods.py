@@ -105,7 +105,8 @@ def _compare_kinds(answers: Sequence[Answer], bad: Collection[Status]) -> set[An
     explained = {each.kind for each in found}
     if len(by_kind) - len(explained) > 1:
         rest = [each for each in answers if each.kind not in explained]
-        found.update(_drop_mistakes(list(_compare_pods(rest, bad, CHANCE)), rest))
+        if unusual := list(_compare_pods(rest, bad, CHANCE)):
+            found.update(_drop_mistakes(unusual, rest))
     return found
 
 

@@ -65,10 +65,23 @@ class UsageRecord:
             _keep_latest(self._exposures[port["exposure"]]["addresses"], address, used_at)
 
     def __call__(self) -> None:
+        """Update the record. Listing the open connections is expensive, so most calls skip it."""
+        self._update(lists_connections=time.monotonic() >= self._connections_due)
+
+    def create_page(self) -> dict[str, Usage]:
+        """Return the current record by exposure."""
+        self._update(lists_connections=True)
+        with self._lock:
+            return {
+                name: Usage(since=each["since"], namespaces={**each["namespaces"]}, addresses={**each["addresses"]})
+                for name, each in self._exposures.items()
+            }
+
+    def _update(self, *, lists_connections: bool) -> None:
         """Add the open connections, find the namespaces of addresses, and drop the exposures that have ended."""
         snapshot = self._state.get()
         view = snapshot.applied.view
-        if view.imports and time.monotonic() >= self._connections_due:
+        if view.imports and lists_connections:
             self._connections_due = time.monotonic() + CONNECTIONS_S
             self._add_open_connections({each["listen"]: each["key"] for each in view.imports})
         imported = {each["exposure"] for each in view.imports}
@@ -82,16 +95,6 @@ class UsageRecord:
                 _identify(usage, snapshot)
                 if has_lost_sibling:
                     usage["since"] = time.time()
-
-    def create_page(self) -> dict[str, Usage]:
-        """Return the current record by exposure."""
-        self._connections_due = 0.0
-        self()
-        with self._lock:
-            return {
-                name: Usage(since=each["since"], namespaces={**each["namespaces"]}, addresses={**each["addresses"]})
-                for name, each in self._exposures.items()
-            }
 
     def _add_open_connections(self, keys: Mapping[int, str]) -> None:
         with suppress(OSError):  # sandboxes such as gVisor
