@@ -55,7 +55,7 @@ def rotate(
       gossip-key     encrypts messages between Consul servers
       tokens         give components access to Consul; servers, mesh gateways and probes restart one by one
       ca             signs the certificates of Consul servers; also replaces a lost CA key
-      mesh-ca        signs the certificates of sidecars and gateways
+      mesh-ca        signs the certificates of proxies, sidecars and gateways
 
     \b
     Examples:

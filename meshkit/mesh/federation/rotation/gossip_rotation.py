@@ -49,6 +49,7 @@ def _reach(stage: Stage) -> Callable[[Context], None]:
         pending = partial(_advance, context, key, stage)
         hint = (
             "run meshkit check to find servers that don't respond, then run the command again. "
+            "After a restart of a gateway, gossip between datacenters can need 15 minutes to recover. "
             "A datacenter's servers must reach each other on the UDP ports 8301 and 8302"
         )
         context.wait(TASK, context.federation.name, pending, timeout_s=min(context.timeout_s, TIMEOUT_S), hint=hint)
