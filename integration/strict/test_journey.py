@@ -163,8 +163,17 @@ def test_schedule_has_results_of_clusters_and_nodes(clusters):
 
 def test_proxies_do_not_share_inotify_instances_with_other_pods(clusters):
     command = ("-n", "shop", "exec", "deploy/meshkit-proxy", "-c", CONTROL_CONTAINER, "--", "python3", "-c")
-    # Both clusters are on one machine, so four proxies of this namespace share the limit.
-    assert 128 - 4 * 9 <= int(clusters.kubectl(FIRST, *command, COUNT_INSTANCES)) < 128
+    # All lab clusters are on one machine, so the proxies of their namespaces shop share the limit.
+    assert 0 < int(clusters.kubectl(FIRST, *command, COUNT_INSTANCES)) < 128
+
+    user = int(clusters.kubectl(FIRST, *command, "import os; print(os.getuid())"))
+    owners = {
+        (pod["metadata"]["namespace"], pod["metadata"]["name"].rsplit("-", 2)[0])
+        for pod in clusters.get(FIRST, "pods", "--all-namespaces")["items"]
+        for part in (pod["spec"], *pod["spec"]["containers"])
+        if part.get("securityContext", {}).get("runAsUser") == user
+    }
+    assert owners == {("shop", "meshkit-proxy")}
 
 
 def test_largest_schedule_does_not_evict_mesh_probe(clusters, tmp_path):
