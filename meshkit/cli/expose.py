@@ -307,7 +307,7 @@ def proxies(
       cpu=50m, cpuLimit, memory=64Mi, memoryLimit=1Gi
                       Resources of Envoy, and the same again for the relay.
                       cpuLimit also limits the agent, to at most 500m
-      agentCpu=20m, agentCpuLimit, agentMemory=32Mi, agentMemoryLimit=256Mi
+      agentCpu=20m, agentCpuLimit, agentMemory=48Mi, agentMemoryLimit=256Mi
                       Resources of the agent and the init container
       connections=3000
                       Open connections or requests to one port from one calling pod

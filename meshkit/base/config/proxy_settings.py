@@ -76,7 +76,7 @@ QUANTITIES = {
     "window": Setting("window_bytes", BYTES, default=512 * KIB, least=64 * KIB, most=64 * MIB),
     "agentCpu": Setting("agent_cpu_millis", CPU, default=20, least=1, most=64_000),
     "agentCpuLimit": Setting("agent_cpu_limit_millis", CPU, default=0, least=100, most=64_000),
-    "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MIB, least=16 * MIB, most=256 * GIB),
+    "agentMemory": Setting("agent_memory_bytes", BYTES, default=48 * MIB, least=16 * MIB, most=256 * GIB),
     "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MIB, least=128 * MIB, most=256 * GIB),
 }
 SETTINGS = (*QUANTITIES, ACCESS_LOG, RECORD_PATHS, OTLP_COLLECTOR)
