@@ -147,7 +147,7 @@ def wait_for_confirmation(connection):
 
 
 def fill(connection):
-    """Send zeros until the path to the other end, which doesn't read, has taken none for half a second. Count them."""
+    """Send zeros to an end that does not read, until none has fit for half a second. Return how many were sent."""
     count = 0
     while find_ready([connection], 0.5, select.POLLOUT):
         count += connection.send(bytes(1 << 16))

@@ -33,7 +33,7 @@ OVERDRAFT = 1 << 20
 """The bytes beyond its credit that a relay may send from a failed connection, so that the reset can follow at once."""
 
 SERVER_OVERDRAFT = 64 << 20
-"""The same for a serving relay. Linux can enlarge the buffer of a connection to an external host to half of this."""
+"""The overdraft of a serving relay. It must cover the receive buffer for an external host, which can reach 32 MiB."""
 
 Output = Callable[[int, bytes], None]
 """Sends a frame of a kind with a payload."""
