@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import pytest
 from federation.mesh import SERVER, Mesh, wait_for, writes
 
-from meshkit.lab import cluster_registry
+from meshkit.lab import cluster_registry, toolchain
 
 pytestmark = pytest.mark.lab
 
@@ -49,6 +49,20 @@ def test_second_run_and_dry_run_change_nothing(federated: Mesh) -> None:
 
     assert writes(planned) == writes(again) == []
     assert versions(federated) == before
+
+
+def test_second_run_renders_no_chart(federated: Mesh, tmp_path, monkeypatch) -> None:
+    """Helm has stored the objects of each release, and reading them is faster."""
+    calls = tmp_path / "calls"
+    calls.touch()
+    helm = tmp_path / "helm"
+    helm.write_text(f'#!/bin/sh\necho "$@" >>{calls}\nexec {toolchain.tool("helm")} "$@"\n')
+    helm.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+
+    federated.federate()
+
+    assert "template" not in calls.read_text().split()
 
 
 def test_status_json_has_expected_values(federated: Mesh) -> None:

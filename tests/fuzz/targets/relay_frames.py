@@ -9,6 +9,7 @@ from __future__ import annotations
 from meshkit.services.expose.pod.relay import frames
 from meshkit.services.expose.pod.relay.flows import (
     MAX_WINDOW,
+    OVERDRAFT,
     SERVER_OVERDRAFT,
     CallingFlow,
     Flow,
@@ -55,6 +56,8 @@ WORDS = sorted({word for each in (*SERVED, *CALLED) for word in each})
 class Side:
     """A relay with one lane at a time. It verifies that its own frames stay correct, whatever it receives."""
 
+    other_overdraft: int
+
     def __init__(self) -> None:
         self.flow: Flow | None = None
         self.errors = 0
@@ -76,7 +79,7 @@ class Side:
                 self.flow.give_up(Reason.CUT)
         if flow := self.flow:
             assert 0 <= flow.kept.size <= min(flow.sent, MAX_WINDOW)
-            assert 0 <= flow.unread.size <= min(flow.received, MAX_WINDOW + SERVER_OVERDRAFT)
+            assert 0 <= flow.unread.size <= min(flow.received, MAX_WINDOW + self.other_overdraft)
             if flow.is_finished:
                 self._replace_flow()
 
@@ -108,6 +111,8 @@ class Side:
 
 class Serving(Side):
     """A serving relay, whose application accepts each stream at once."""
+
+    other_overdraft = OVERDRAFT
 
     def __init__(self) -> None:
         super().__init__()
@@ -145,6 +150,7 @@ class Calling(Side):
     """A calling relay, which starts another stream after each one."""
 
     flow: CallingFlow
+    other_overdraft = SERVER_OVERDRAFT
 
     def __init__(self) -> None:
         super().__init__()

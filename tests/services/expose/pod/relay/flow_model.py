@@ -438,7 +438,9 @@ class Model:
     def _check_limits(self) -> None:
         for stream in self._list_active():
             flow = stream.flow
-            assert max(flow.kept.size, flow.unread.size) <= flows.MAX_WINDOW + flows.SERVER_OVERDRAFT
+            is_calling = isinstance(stream, CallingStream)
+            assert flow.kept.size <= flows.MAX_WINDOW + (flows.OVERDRAFT if is_calling else flows.SERVER_OVERDRAFT)
+            assert flow.unread.size <= flows.MAX_WINDOW + (flows.SERVER_OVERDRAFT if is_calling else flows.OVERDRAFT)
             if not flow.is_open:  # otherwise, a restart would exceed the credit of the next pod
                 assert flow.sent <= flows.FIRST_WINDOW + (flow.overdraft if stream.has_failed else 0)
 

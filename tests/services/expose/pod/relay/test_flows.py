@@ -142,7 +142,6 @@ def test_caller_that_gives_up_sends_reset_that_it_has_held_back() -> None:
 @pytest.mark.parametrize(
     "received",
     [
-        [(frames.DATA, bytes(FIRST_WINDOW + OVERDRAFT)), (frames.DATA, bytes(SERVER_OVERDRAFT))],
         [(frames.END, b""), (frames.DATA, b"a")],
         [(frames.END, b""), (frames.DONE, b"")],
         [(frames.CREDIT, POSITIONS.pack(1, FIRST_WINDOW))],
@@ -150,7 +149,7 @@ def test_caller_that_gives_up_sends_reset_that_it_has_held_back() -> None:
         [(frames.RESUMED, POSITION.pack(0))],
         [(frames.UNKNOWN, b"")],
     ],
-    ids=["beyond credit", "after end", "early done", "unsent position", "short credit", "resumed", "unknown"],
+    ids=["after end", "early done", "unsent position", "short credit", "resumed", "unknown"],
 )
 def test_flows_reject_impossible_frame(received: list[tuple[int, bytes]]) -> None:
     calling = _call(Frames())
@@ -161,6 +160,15 @@ def test_flows_reject_impossible_frame(received: list[tuple[int, bytes]]) -> Non
             flow.receive(*frame)
         with pytest.raises(ProtocolError):
             flow.receive(*received[-1])
+
+
+def test_flows_accept_other_sides_overdraft_and_no_byte_more() -> None:
+    calling = _call(Frames())
+    calling.receive(frames.OPENED, b"")
+    for flow, overdraft in ((calling, SERVER_OVERDRAFT), (_serve(Frames()), OVERDRAFT)):
+        flow.receive(frames.DATA, bytes(FIRST_WINDOW + overdraft))
+        with pytest.raises(ProtocolError):
+            flow.receive(frames.DATA, b"a")
 
 
 @pytest.mark.parametrize("kind", [frames.DATA, frames.END])
