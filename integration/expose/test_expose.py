@@ -76,6 +76,28 @@ def test_fix_restores_imported_service(store):
     wait_for_cause(store, store.near, "healthy")
 
 
+def test_edits_of_proxies_are_reported_and_undone(store):
+    def read(kind):
+        return json.loads(store.kubectl(store.near, CALLING, "get", kind, "meshkit-proxy", "-o", "json"))["spec"]
+
+    policy, deployment = read("networkpolicy"), read("deployment")
+    for opening in (
+        {"op": "replace", "path": "/spec/ingress/1/from", "value": [{"namespaceSelector": {}}]},
+        {"op": "add", "path": "/spec/podSelector/matchLabels/added", "value": "label"},
+    ):
+        patch = ("--type", "json", "-p", json.dumps([opening]))
+        store.kubectl(store.near, CALLING, "patch", "networkpolicy", "meshkit-proxy", *patch)
+        assert "NetworkPolicy meshkit-proxy was edited by hand" in store.lab.meshkit("status", check=False).stdout
+        store.lab.meshkit("federate")
+        assert read("networkpolicy") == policy
+
+    store.kubectl(store.near, CALLING, "set", "env", "deployment/meshkit-proxy", "ADDED=by-hand")
+    store.lab.meshkit("federate")
+    assert read("deployment") == deployment
+    assert "meshkit-proxy" not in store.lab.meshkit("federate", "--dry-run").stdout
+    wait_for_cause(store, store.near, "healthy")
+
+
 def test_traffic_counts_requests(store):
     def count():
         flows = json.loads(store.lab.meshkit("traffic", "web", "--for", "1s", "-o", "json").stdout)["flows"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 from pathlib import Path
 
@@ -69,4 +70,38 @@ def test_deleted_object_is_restored(restored: Mesh, thing: str, planned: str) ->
     restored.federate()
 
     assert restored.kubectl(second, "get", thing, "-o", "name")
+    restored.wait_until_healthy()
+
+
+EDITS = {
+    "Service consul-dns": {"spec": {"selector": {"app": "other"}}},
+    "Service mesh-probe": {"spec": {"selector": {"added": "label"}}},
+    "NetworkPolicy consul-server": {"spec": {"ingress": [{}]}},
+    "NetworkPolicy mesh-probe": {"spec": {"podSelector": {"matchLabels": {"added": "label"}}}},
+    "Role mesh-keeper": {"rules": []},
+}
+
+
+def test_edited_objects_are_restored(restored: Mesh) -> None:
+    """``meshkit status`` reports each edit, and the next run undoes it. An added annotation stays."""
+    second = restored.names[1]
+
+    def read():
+        found = (json.loads(restored.kubectl(second, "get", *name.split(), "-o", "json")) for name in EDITS)
+        return [(each.get("spec"), each.get("rules"), each["metadata"]["annotations"]) for each in found]
+
+    def list_drift():
+        return {line.partition(":")[0] for dc in restored.status()["datacenters"] for line in dc["drift"]}
+
+    restored.kubectl(second, "annotate", "service", "consul-dns", "example.com/owner=platform")
+    before = read()
+    assert not list_drift()
+
+    for name, patch in EDITS.items():
+        restored.kubectl(second, "patch", *name.split(), "--type", "merge", "-p", json.dumps(patch))
+    assert list_drift() == EDITS.keys()
+    restored.federate()
+
+    assert read() == before
+    assert not list_drift()
     restored.wait_until_healthy()

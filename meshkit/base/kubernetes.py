@@ -190,6 +190,13 @@ def find_difference(wanted: Any, found: Any, path: str = "") -> str:
     return path.lstrip(".") if wanted or found else ""
 
 
+def create_patch(old: Any, new: Any) -> Any:
+    """Return the merge patch that turns one value into another."""
+    if not (isinstance(old, dict) and isinstance(new, dict)):
+        return new
+    return {key: create_patch(old.get(key), new.get(key)) for key in old | new if old.get(key) != new.get(key)}
+
+
 def merge_values(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
     """Merge ``over`` into ``base`` as Helm does: merge mappings and replace other values."""
     merged = dict(base)

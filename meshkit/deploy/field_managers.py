@@ -45,7 +45,7 @@ def find_item(fields: Manifest, item: Manifest) -> Manifest | None:
 
 
 def _accept(wanted: Any, live: Any, fields: Manifest | None) -> Any:
-    if fields is None or live is None:
+    if fields is None or (live is None and fields):
         return wanted
     if isinstance(wanted, dict) and isinstance(live, dict):
         return {name: _accept(value, live.get(name), fields.get(f"f:{name}")) for name, value in wanted.items()}

@@ -19,7 +19,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Note
-from meshkit.base.kubernetes import get_value, merge_values
+from meshkit.base.kubernetes import create_patch, get_value, merge_values
 from meshkit.base.model.changes import Deletion
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
@@ -113,7 +113,7 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
         ]
         healed = merge_values(healed, {"data": {key: live["data"][key] for key in keys}})
         keys = []
-    patch = _create_patch(live, healed)
+    patch = create_patch(live, healed)
     lines = [f"{title}: {line}" for line in _describe_repair(kube, ref, live, healed)] if patch else []
     if is_secret:  # a key can be filled in at any time
         patch = patch | {
@@ -129,7 +129,7 @@ def _compare(kube: Kube, site: Site, manifest: Manifest, *, secrets: bool) -> Dr
 
 def _describe_repair(kube: Kube, ref: Ref, live: Manifest, healed: Manifest) -> Iterator[str]:
     try:
-        healed = kube.preview_patch(ref, _create_patch(live, healed))
+        healed = kube.preview_patch(ref, create_patch(live, healed))
     except UnreachableError:
         raise
     except MeshkitError:
@@ -199,12 +199,6 @@ def _restore_items(wanted: list[Any], live: list[Any], edited: Manifest, key: st
     for item in by_key.values():
         items.insert(wanted.index(item), item)
     return items
-
-
-def _create_patch(old: Any, new: Any) -> Any:
-    if not (isinstance(old, dict) and isinstance(new, dict)):
-        return new
-    return {key: _create_patch(old.get(key), new.get(key)) for key in old | new if old.get(key) != new.get(key)}
 
 
 def _get_content(found: Manifest) -> Manifest:

@@ -11,6 +11,7 @@ import yaml
 from fakes import saved_federations
 from fakes.federation import dump_for_release
 from fakes.proxies import FakeProxies
+from fakes.releases import edit
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.files import formats
 from meshkit.clusters.backends.client_protocols import Ref
@@ -406,6 +407,26 @@ def test_isolation_needs_control_and_is_stored(meshkit, run, world, control, imp
     assert check()["verdict"] == verdict
     agents.answers = partial(answer_probes, agents, "ok", "timeout")
     run("expose verify shop/backend")
+    assert check()["verdict"] == "pass"
+
+
+def test_edited_network_policy_counts_as_untested_until_federate_restores_it(meshkit, run, world):
+    def check():
+        checks = json.loads(meshkit("check", "-o", "json").out)
+        return next(each for each in checks if each["code"] == "exposure_not_isolated")
+
+    cluster = world.clusters["aks"]
+    policy = Ref("NetworkPolicy", PROXY, "web")
+    cluster.agents.answers = partial(answer_probes, cluster.agents, "ok", "timeout")
+    run(EXPOSE)
+    edit(cluster, policy, {"metadata": {"labels": {"team": "web"}}})
+    assert check()["verdict"] == "pass"
+
+    edit(cluster, policy, {"spec": {"ingress": [{}]}})
+    assert "NetworkPolicy meshkit-proxy was edited by hand" in json.dumps(check())
+    assert list_exposures(run)["backend"]["isolation"] == {"aks/web": "not tested"}
+
+    run("federate")
     assert check()["verdict"] == "pass"
 
 

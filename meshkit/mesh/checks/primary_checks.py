@@ -93,7 +93,8 @@ def _find_replication_problem(state: FederationState) -> Problems:
         fix = ""
         if primary and NO_CONNECTION.search(reason):
             fix = (
-                f"repair the link to {primary}; replication then resumes. {link_checks.format_trace(dc.name, primary)}"
+                f"replication resumes by itself when the servers reach {primary} again. "
+                f"{link_checks.format_trace(dc.name, primary)}"
             )
         is_misconfigured = reason == acl.REPLICATION_DISABLED or REFUSED_TOKEN.search(reason)
         causes = () if is_misconfigured else health_check.QUERY_FAULTS

@@ -39,12 +39,12 @@ from meshkit.services.expose.isolation_outcomes import (
     ALLOWED,
     ANNOTATION,
     ISOLATED,
-    NO_POLICY,
     NOT_TESTED,
     OPEN,
     RESTORE_POLICY,
     UNKNOWN,
     describe_opening,
+    find_policy_fault,
     get_outcome,
     is_public,
     read,
@@ -379,8 +379,8 @@ def _examine_datacenter(context: Context, exposed: Sequence[Exposure], dc: Datac
 
 
 def _explain_opening(context: Context, dc: Datacenter, place: Place) -> str:
-    if read_policy(context, place) is None:
-        return f"{NO_POLICY}. Restore it: {RESTORE_POLICY}"
+    if fault := find_policy_fault(context, place, read_policy(context, place)):
+        return f"{fault}. Restore it: {RESTORE_POLICY}"
     return (
         "the cluster doesn't enforce NetworkPolicies, or another policy allows it. List the policies: "
         f"{kubectl(dc.context, place.namespace)} get networkpolicies"

@@ -11,7 +11,10 @@ from meshkit.base.model.exposure import EVERYONE, Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.platform_catalog import get_platform
 from meshkit.clusters.backends.client_protocols import Ref
+from meshkit.deploy import field_managers
 from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_config
+from meshkit.services.expose.planning.exposure_objects import create_policy, is_current
 from meshkit.services.expose.pod.proxy_names import PROXY
 
 ANNOTATION = "meshkit.dev/isolation"
@@ -26,6 +29,7 @@ NOT_TESTED = "not tested"
 NOT_ISOLATED = "exposure_not_isolated"
 
 NO_POLICY = f"NetworkPolicy {PROXY} is missing"
+EDITED_POLICY = f"NetworkPolicy {PROXY} was edited by hand"
 RESTORE_POLICY = "meshkit federate"
 
 
@@ -37,6 +41,21 @@ def read(context: Context, place: Place) -> dict[str, str]:
 def read_policy(context: Context, place: Place) -> Manifest | None:
     """Return the NetworkPolicy of a namespace's proxies, or None."""
     return context.kube[place.datacenter].get(Ref("NetworkPolicy", PROXY, place.namespace))
+
+
+def find_policy_fault(context: Context, place: Place, policy: Manifest | None) -> str:
+    """Return NO_POLICY, EDITED_POLICY or an empty string. The controller of shared proxies undoes edits itself."""
+    if policy is None:
+        return NO_POLICY
+    if context.federation.is_shared(place) or not field_managers.is_edited(policy):
+        return ""
+    site = proxy_config.describe_site(context.federation, context.get_cluster(place.datacenter), place)
+    return "" if is_current(create_policy(site, context.federation.exposures), policy) else EDITED_POLICY
+
+
+def keep_openings(stored: Mapping[str, str]) -> dict[str, str]:
+    """Return the outcomes that still count after an edit of the policy."""
+    return {name: each for name, each in stored.items() if each == OPEN}
 
 
 def parse(policy: Manifest | None) -> dict[str, str]:

@@ -18,14 +18,14 @@ from typing import Literal
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
-from meshkit.base.kubernetes import MANAGED, get_labels, get_name, get_value, parse_version
+from meshkit.base.kubernetes import MANAGED, get_labels, get_name, get_value, kubectl, parse_version
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import PROXY_LABELS, Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.admitted_workloads import is_admitted_as
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
-from meshkit.deploy import routed_services
+from meshkit.deploy import field_managers, routed_services
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import (
     guest_addresses,
@@ -216,6 +216,11 @@ def _require_own(context: Context, place: Place, found: Mapping[Ref, Manifest]) 
         if is_own_service(manifest) if ref.kind == "Service" else is_own(manifest):
             continue
         hint = "rename or delete it"
+        if is_own(manifest):
+            command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
+            hint = (
+                f"re-create it with: {command} delete service {ref.name} && meshkit federate. If it is yours, rename it"
+            )
         for each in context.federation.exposures:
             if ref == Ref("Service", each.hostname, place.namespace) and place in each.callers:
                 hint += f", or remove its exposure: meshkit expose delete {each.full_name} --to {place}"
@@ -254,7 +259,9 @@ def _apply(context: Context, place: Place, changes: Iterable[ObjectChange]) -> N
         elif action == "delete":
             kube.delete(ref)
         else:
-            kube.apply(manifest)
+            applied = kube.apply(manifest)
+            if ref.kind == "Deployment" and field_managers.is_edited(applied) and not is_current(manifest, applied):
+                kube.patch(ref, {"spec": manifest["spec"]})  # applying keeps the items that people have added to lists
 
 
 def install(context: Context, place: Place) -> None:

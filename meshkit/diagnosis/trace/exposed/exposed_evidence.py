@@ -97,8 +97,8 @@ class Proxies:
     """The stored outcomes of the isolation test, by exposure."""
     datacenter: Datacenter | None = None
     """The desired state that decides what the outcomes mean."""
-    lacks_policy: bool = False
-    """Whether the proxies' NetworkPolicy is missing."""
+    policy_fault: str = ""
+    """What is wrong with the proxies' NetworkPolicy, or an empty string."""
     members: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The current members of each served headless Service, by exposure, with the reasons why they aren't ready."""
     records: Mapping[str, Mapping[str, str]] = field(default_factory=dict)

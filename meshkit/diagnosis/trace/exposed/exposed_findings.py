@@ -212,8 +212,9 @@ def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
         return
     opening = isolation_outcomes.describe_opening(path.exposure, str(path.caller))
     command = "meshkit federate" if path.exposure.is_shared else f"meshkit expose verify {path.exposure.full_name}"
-    if evidence.source.lacks_policy:
-        text = f"{opening} too, because {isolation_outcomes.NO_POLICY}"
+    if fault := evidence.source.policy_fault:
+        is_open = fault == isolation_outcomes.NO_POLICY or outcome == isolation_outcomes.OPEN
+        text = f"{opening} too, because {fault}" if is_open else f"{fault}, so it may be that {opening} too"
         fix = f"restore the policy: {isolation_outcomes.RESTORE_POLICY}"
     elif outcome == isolation_outcomes.OPEN:
         text = f"{opening} too"

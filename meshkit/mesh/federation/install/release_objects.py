@@ -8,16 +8,17 @@ chart no longer has. The user must approve that first.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
-from meshkit.base.kubernetes import get_value, merge_values
+from meshkit.base.kubernetes import create_patch, get_value, merge_values
 from meshkit.base.model.changes import Change, Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.client_protocols import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.clusters.protected_objects import ProtectedObjects
-from meshkit.deploy import field_managers, helm_releases
+from meshkit.deploy import field_managers, helm_releases, rendered_objects
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.deploy.helm_revisions import Revisions
 from meshkit.mesh.consul.common_values import PLACEHOLDER_ADDRESS
@@ -26,13 +27,24 @@ from meshkit.mesh.federation.charts.chart_choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_releases
 
-EDITABLE = ("ConfigMap", "Deployment", "StatefulSet")
-"""The kinds in which meshkit looks for changes by hand."""
+SELECTORS = {"Service": "selector", "NetworkPolicy": "podSelector"}
+"""By kind, the field in which an added label is an edit too. Helm keeps added fields, so a patch removes it."""
+
+OF_HELM = "app.kubernetes.io/managed-by=Helm"
+
+
+@dataclass(frozen=True)
+class Damage:
+    """A deleted or edited object. ``patch`` repairs what an upgrade doesn't."""
+
+    ref: Ref
+    change: Change
+    patch: Manifest | None = None
 
 
 def find_damage(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
     """Return a change for each deleted or edited object. ``addresses`` are the gateways' addresses by datacenter."""
-    return [change for _, changes in _examine_releases(context, datacenter, addresses) for change in changes]
+    return [each.change for _, damages in _examine_releases(context, datacenter, addresses) for each in damages]
 
 
 def find_hidden_damage(
@@ -40,7 +52,8 @@ def find_hidden_damage(
 ) -> Iterator[Change]:
     """Yield a stopped mesh probe, deleted ConfigMaps that new pods need, and edits. Requests can work despite these.
 
-    Unlike ``find_damage``, this reads the releases only if people have written to a workload or its ConfigMaps.
+    Unlike ``find_damage``, this reads the releases only if people have written to a workload, one of its ConfigMaps, a
+    Service or a NetworkPolicy.
     """
     if context.federation.gitops:
         return
@@ -50,9 +63,11 @@ def find_hidden_damage(
     federation = context.federation.with_chart_of(datacenter)
     if helm_releases.is_packaged(get_chart(federation).source.get_path(federation)):
         refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
-    workloads, config_maps = call_together(
+    list_managers = partial(kube.list, namespace=namespace, only=("metadata.name", "metadata.managedFields"))
+    workloads, config_maps, selecting = call_together(
         partial(call_each, kube.get, refs),
-        partial(kube.list, "ConfigMap", namespace, only=("metadata.name", "metadata.managedFields")),
+        partial(list_managers, "ConfigMap"),
+        partial(call_each, partial(list_managers, selector=OF_HELM), SELECTORS),
     )
     if workloads[0] is None or _is_stopped(workloads[0]):
         yield Change("create", f"Deployment {PROBE}", datacenter.name, "missing or scaled to 0")
@@ -60,6 +75,7 @@ def find_hidden_damage(
     for name in sorted(needed - {each["metadata"]["name"] for each in config_maps}):
         yield Change("create", f"ConfigMap {name}", datacenter.name, "missing, so new pods can't start")
     used = [*filter(None, workloads), *(each for each in config_maps if each["metadata"]["name"] in needed)]
+    used += [each for listed in selecting for each in listed]
     if any(map(field_managers.is_edited, used)) and (addresses := get_addresses()):
         yield from (each for each in find_damage(context, datacenter, addresses) if each.action == "update")
 
@@ -71,15 +87,18 @@ def _list_mounted_config_maps(workload: Manifest | None) -> list[str]:
 
 def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
     """Upgrade each release with a deleted or edited object to its current values."""
-    for release, changes in _examine_releases(context, datacenter, addresses):
-        if changes:
+    for release, damages in _examine_releases(context, datacenter, addresses):
+        for each in damages:
+            if each.patch:
+                context.kube[datacenter.name].patch(each.ref, each.patch)
+        if damages:
             helm = context.helm(datacenter.name)
             helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
 
 
 def _examine_releases(
     context: Context, datacenter: Datacenter, addresses: Mapping[str, str]
-) -> list[tuple[ReleaseSpec, list[Change]]]:
+) -> list[tuple[ReleaseSpec, list[Damage]]]:
     """Return each release with the damage that neither GitOps nor a due upgrade repairs."""
     if context.federation.gitops:
         return []
@@ -90,21 +109,22 @@ def _examine_releases(
     return list(zip(both, call_each(partial(_examine_release, context, datacenter), both), strict=True))
 
 
-def _examine_release(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Change]:
+def _examine_release(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Damage]:
     if not helm_releases.is_packaged(release.chart) or helm_releases.find_change(context, datacenter, release):
         return []
     rendered = _read_objects(context, datacenter, release)
     objects = [each for each in rendered if not mesh_releases.is_hook(each) and not _is_stopped(each)]
     refs = [Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace) for each in objects]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
-    changes = []
+    damages = []
     for ref, wanted, live in zip(refs, objects, found, strict=True):
         if live is None or _is_stopped(live):
             why = f"deleted or stopped in Helm release {release.name}"
-            changes.append(Change("create", str(ref), datacenter.name, why))
-        elif edits := _list_edits(wanted, live):
-            changes.append(Change("update", f"{ref.kind} {ref.name}", datacenter.name, f"edited: {', '.join(edits)}"))
-    return changes
+            damages.append(Damage(ref, Change("create", str(ref), datacenter.name, why)))
+        elif field_managers.is_edited(live) and (edits := _list_edits(wanted, live)):
+            change = Change("update", f"{ref.kind} {ref.name}", datacenter.name, f"edited: {', '.join(edits)}")
+            damages.append(Damage(ref, change, create_patch(_get_selector(live), _get_selector(wanted))))
+    return damages
 
 
 def _read_objects(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> Sequence[Manifest]:
@@ -117,11 +137,16 @@ def _read_objects(context: Context, datacenter: Datacenter, release: ReleaseSpec
 
 def _list_edits(wanted: Manifest, live: Manifest) -> list[str]:
     """Return the changes by hand. Scaling is none, because undoing it could cost the servers their quorum."""
-    if wanted["kind"] not in EDITABLE:
-        return []
     if "spec" in wanted:
         wanted = merge_values(wanted, {"spec": {"replicas": get_value(live, "spec.replicas")}})
-    return field_managers.list_edits(wanted, live)
+    of_selector = rendered_objects.compare(_get_selector(wanted), _get_selector(live))
+    return list(dict.fromkeys([*of_selector, *field_managers.list_edits(wanted, live)]))
+
+
+def _get_selector(manifest: Manifest) -> Manifest:
+    """Return an object without all fields but its selector."""
+    name = SELECTORS.get(manifest["kind"])
+    return {"spec": {name: manifest["spec"].get(name)}} if name else {}
 
 
 def _is_stopped(item: Manifest) -> bool:

@@ -147,7 +147,7 @@ def _check_permissions(cluster: ClusterFacts) -> Iterator[MeshkitError]:
     for p in cluster.refused:
         where = f" in namespace {p.namespace}" if p.namespace else ""
         resource = f"{p.resource}.{p.group}" if p.group else p.resource
-        flag = f" -n {p.namespace}" if p.namespace else ""
+        flag = f" -n {p.namespace}" if p.namespace else " -A"
         kind, _, part = p.resource.partition("/")  # kubectl would take the subresource for an object's name
         asked = (f"{kind}.{p.group}" if p.group else kind) + (f" --subresource {part}" if part else "")
         yield MeshkitError(

@@ -29,6 +29,7 @@ from meshkit.services.expose.planning.site_configs import POLICY_ENTRIES, Site
 from meshkit.services.expose.pod.proxy_names import AGENT_PORT, CONFIG_KEY, MEMBER_LABEL, MESH_PORT, PROXY
 
 APP_PROTOCOLS = {"http2": "kubernetes.io/h2c"}
+DEFAULT_PROTOCOL = ("protocol", "TCP")
 
 
 def create_object(kind: str, name: str, namespace: str, **body: Any) -> Manifest:
@@ -113,8 +114,17 @@ def is_current(wanted: Manifest, found: Manifest | None) -> bool:
     kind = {key: wanted[key] for key in ("apiVersion", "kind")}
     if found is None or find_difference(wanted, found | kind):
         return False
-    # The comparison ignores fields that only the stored object has, but a leftover endPort opens further ports.
-    return wanted["kind"] != "NetworkPolicy" or read_access(wanted) == read_access(found)
+    # That comparison ignores added fields and empty selectors, which change what a policy admits.
+    return wanted["kind"] != "NetworkPolicy" or bool(_drop_defaults(wanted["spec"]) == _drop_defaults(found["spec"]))
+
+
+def _drop_defaults(part: Any) -> Any:
+    """Return a part of a NetworkPolicy without the fields that the API server adds or omits."""
+    if isinstance(part, list):
+        return list(map(_drop_defaults, part))
+    if not isinstance(part, dict):
+        return part
+    return {key: _drop_defaults(each) for key, each in part.items() if each != [] and (key, each) != DEFAULT_PROTOCOL}
 
 
 Access = Mapping[str, Collection[int]]

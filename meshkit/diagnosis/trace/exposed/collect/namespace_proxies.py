@@ -168,6 +168,8 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
     deployment = kube.get(Ref("Deployment", PROXY, namespace))
     config = proxy_config.read_config(context, side.place)
     policy = isolation_outcomes.read_policy(context, side.place)
+    policy_fault = isolation_outcomes.find_policy_fault(context, side.place, policy)
+    outcomes = isolation_outcomes.parse(policy)
     # Since version 1.33, Kubernetes deletes the other objects of a namespace only after its pods have ended.
     may_be_deleted = not (deployment and pods) and not context.federation.is_shared(side.place)
     return replace(
@@ -177,9 +179,9 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
         is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
         config=config,
         services=_read_services(context, side.place, config),
-        isolation=isolation_outcomes.parse(policy),
+        isolation=isolation_outcomes.keep_openings(outcomes) if policy_fault else outcomes,
         datacenter=context.get_cluster(side.place.datacenter),
-        lacks_policy=policy is None,
+        policy_fault=policy_fault,
         pods=pods,
     )
 

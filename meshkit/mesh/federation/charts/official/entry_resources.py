@@ -137,17 +137,6 @@ def is_applied(wanted: Entry, held: Entry) -> bool:
     return all(get_value(one, key) == get_value(other, key) for key in keys)
 
 
-def create_patch(before: Resource, after: Resource) -> Resource:
-    """Return the JSON merge patch (RFC 7386) that changes one mapping into another."""
-    patch: Resource = {}
-    for key in before.keys() | after.keys():
-        old = before.get(key)
-        new = after.get(key)
-        if old != new:
-            patch[key] = create_patch(old, new) if isinstance(old, dict) and isinstance(new, dict) else new
-    return patch
-
-
 def is_expressible(entry: Entry) -> bool:
     """Return whether an entry can be converted to a resource without losing settings."""
     resource = create_resource(entry, "", {})

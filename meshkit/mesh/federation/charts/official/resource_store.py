@@ -27,7 +27,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from meshkit.base.errors import ConflictError, DeadlineError, MeshkitError, NotFoundError
-from meshkit.base.kubernetes import MANAGED, get_condition, has_condition, kubectl
+from meshkit.base.kubernetes import MANAGED, create_patch, get_condition, has_condition, kubectl
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.client_protocols import Kube, Manifest, Ref
 from meshkit.mesh.consul.config_entries import OWNED, Entry, describe
@@ -126,9 +126,7 @@ class ResourceStore(ConfigEntryStore):
         if meta.get("deletionTimestamp"):
             self._wait({ref: get_condition(resource, "Synced")}, None)
             return False
-        spec = entry_resources.create_patch(
-            entry_resources.create_spec(before.entry), entry_resources.create_spec(after)
-        )
+        spec = create_patch(entry_resources.create_spec(before.entry), entry_resources.create_spec(after))
         patch: Manifest = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "spec": spec}
         if entry_resources.MIGRATE in (meta.get("annotations") or {}):
             patch["metadata"]["annotations"] = {entry_resources.MIGRATE: None}
