@@ -134,12 +134,12 @@ def expose_first(bench: Bench) -> Figures:
 
 def expose_more(bench: Bench, services: Sequence[str]) -> None:
     """Create more Services for the servers. Expose all in one run, as mesh.yaml does, and call each one."""
-    with bench.connect() as (caller, opened):
+    with bench.connect() as (_, opened):
         for service in services:
             for dc in (bench.here, bench.there):
                 opened.kube[dc.name].apply(plain_app.create_service(NAMESPACE, service))
         requests = [ExposeRequest(bench.get_sources(each), [bench.here.name], f"{NAME}-{each}") for each in services]
-        _expose_all(caller, opened, requests)
+        _expose_all(opened, requests)
 
 
 @contextmanager
@@ -148,7 +148,7 @@ def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
     namespaces = [f"{NAMESPACE}-{number}" for number in range(count)]
     places = list(product(namespaces, (bench.here, bench.there)))
     try:
-        with bench.connect() as (caller, context):
+        with bench.connect() as (_, context):
             for namespace, dc in places:
                 sidecars.create_namespace(context, namespace, dc)
             kube = context.kube[bench.there.name]
@@ -160,7 +160,7 @@ def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
             ]
             settings = [f"{key}={value}" for key, value in plain_app.SMALL_PROXIES.items()]
             proxies = [Place(dc.name, namespace) for namespace, dc in places]
-            _expose_all(caller, exposing.change_proxy_settings(context, proxies, settings), requests)
+            _expose_all(exposing.change_proxy_settings(context, proxies, settings), requests)
         yield
     finally:
         with bench.connect() as (caller, context):
@@ -168,13 +168,13 @@ def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
             call_each(lambda place: sidecars.delete_namespace(context, *place), places)
 
 
-def _expose_all(caller: Caller, opened: Context, requests: Sequence[ExposeRequest]) -> None:
+def _expose_all(opened: Context, requests: Sequence[ExposeRequest]) -> None:
     context = opened
     added = []
-    for request in requests[:-1]:
+    for request in requests:
         context, new = desired_exposures.add(context, request, lambda _: ())
         added.append(new)
-    exposing.expose(caller, context, requests[-1], dry_run=False)
+    exposing.apply(context, added, dry_run=False)
     exposure_verification.verify(context, added)
 
 
