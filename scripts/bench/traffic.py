@@ -101,5 +101,5 @@ def meshkit(*arguments: str) -> str:
     """Run meshkit and return its output."""
     done = subprocess.run([MESHKIT, *arguments], stdout=subprocess.PIPE, text=True, check=False)
     if done.returncode:
-        raise MeshkitError(f"meshkit {' '.join(arguments)} failed: see its output above")
+        raise MeshkitError(f"meshkit {' '.join(arguments)} failed", detail=done.stdout)
     return done.stdout
