@@ -215,16 +215,15 @@ def _require_own(context: Context, place: Place, found: Mapping[Ref, Manifest]) 
     for ref, manifest in found.items():
         if is_own_service(manifest) if ref.kind == "Service" else is_own(manifest):
             continue
-        hint = "rename or delete it"
-        if is_own(manifest):
-            command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
-            hint = (
-                f"re-create it with: {command} delete service {ref.name} && meshkit federate. If it is yours, rename it"
-            )
+        is_replaced = is_own(manifest)
+        hint = "if it is yours, rename it" if is_replaced else "rename or delete it"
         for each in context.federation.exposures:
             if ref == Ref("Service", each.hostname, place.namespace) and place in each.callers:
                 hint += f", or remove its exposure: meshkit expose delete {each.full_name} --to {place}"
-        why = "you have replaced what meshkit created" if is_own(manifest) else "meshkit did not create it"
+        if is_replaced:
+            command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
+            hint += f". Otherwise, re-create it: {command} delete service {ref.name} && meshkit federate"
+        why = "you have replaced what meshkit created" if is_replaced else "meshkit did not create it"
         raise UsageError(f"{ref} already exists, and {why}", hint, scope=str(place))
 
 
