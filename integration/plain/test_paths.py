@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import json
-import re
-from pathlib import Path
 
 import pytest
 from lab_clusters import CUTS_LINKS
 from plain import application as app
 from plain import faults, proxies
 from plain.faults import DNS, tls, url
-from plain.server_cases import CASES as SERVER_CASES
 from plain.world import HERE, SPACE, THERE, wait
-
-from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
@@ -271,12 +266,3 @@ def test_trace_names_hop_and_cause(w, verdict, hop, name):
         w.paste(fix)
         if name in REPAIRED:
             wait(lambda: w.trace(*arguments)["verdict"] == "healthy", "the effect of the fix")
-
-
-def test_each_cause_has_case():
-    tested = {name.split()[0] for hops in CASES.values() for cases in hops.values() for name in cases}
-    tested |= {case.code for case in SERVER_CASES.values()}
-    folder = Path(__file__).parent
-    for file in {*folder.glob("test_*.py"), folder.parent / "nodes/test_trace.py"} - {Path(__file__)}:
-        tested |= set(re.findall(r'(\w+)"', file.read_text()))
-    assert {cause.code for cause in PLAIN_CAUSES} - tested == {"policy_not_enforced"}

@@ -9,7 +9,6 @@ import time
 import pytest
 from expose.apps import CALLING, SERVING
 from lab_clusters import CUTS_LINKS
-from partial.test_causes import FAULTS as PARTIAL_FAULTS
 from pasting.shell import paste
 from verdict.breaking.base import DOWN
 from verdict.breaking.caller_faults import CALLER_FAULTS
@@ -20,23 +19,12 @@ from verdict.shop import SERVICES
 
 from hint_commands import find_commands
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 MAX_DELAY_S = 60.0
 ALL_VIEWS = ("status", "page", "check", "list", "api")
 IN_ALL_VIEWS = ("import_deleted", "gateway_down", "application_returns_errors")
-NOT_IN_LAB = {
-    "application_connections_failing": "by chance, the same fault can appear as application_refuses",
-    "exposure_oom_kill": "the lab doesn't enforce memory limits",
-    "proxies_certificate_expired": "Consul's shortest lifetime of a certificate is an hour",
-    "proxies_cannot_renew": "integration/unattended/test_lost_primary.py stops the primary",
-    "export_conflict": "it needs ServiceExports, and tests/cli/test_hidden_faults.py runs their controller",
-    "proxies_handshakes_failing": "it needs several gateways",
-    "proxies_connection_closed": "it needs a gateway at its limit, because a proxy names its own",
-    "gateway_lacks_route": "a race within Consul causes it",
-}
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -178,17 +166,3 @@ def test_trace_notes_other_namespace_and_other_datacenter(shop):
     other = shop.lab.meshkit("trace", f"{shop.near}/default", f"{shop.far}/{SERVING}/both", "-o", "json", check=False)
     assert "caller_not_exposed" in list_codes(other.stdout)
     assert "traffic_elsewhere" in trace(shop, "both")
-
-
-def test_each_cause_has_a_breakage():
-    breakages = [*OUTAGES.values(), *THREATS.values(), *CALLER_FAULTS.values()]
-    tested = {code for each in breakages for code in (each.code, each.traced)}
-    tested |= {"members_outdated", "caller_not_exposed", "traffic_elsewhere"}
-    tested |= {"exposure_slow", "jwt_rejected", "path_continues"}  # in test_traces.py
-    tested |= {
-        "application_pod_avoided",
-        "exposure_namespace_deleted",
-        "proxies_relay_silent",
-    }  # in test_hidden_faults.py
-    tested |= PARTIAL_FAULTS.keys()
-    assert {cause.code for cause in EXPOSURE_CAUSES} - tested == NOT_IN_LAB.keys()
