@@ -36,6 +36,8 @@ MIN_TOKEN_S = 600
 # limitBytes would keep the oldest lines.
 HISTORY_LINES = 20_000
 HISTORY_BYTES = 2 << 20
+REMOVED_LOG = "unable to retrieve container logs for "
+"""The start of the text that a kubelet sends with status 200 instead of the log of a removed container."""
 CHUNK_BYTES = 1 << 16
 
 PAGE = 250
@@ -260,9 +262,10 @@ class KubeClient:
         except MeshkitError:
             return ""  # as in logs, and 400 if the container has not restarted
         try:
-            return _newest_lines(response, HISTORY_BYTES).decode(errors="replace")
+            log = _newest_lines(response, HISTORY_BYTES).decode(errors="replace")
         except urllib3.exceptions.HTTPError as error:
             raise kube_errors.create_transport_error(self._context, self.server, error) from error
+        return "" if log.startswith(REMOVED_LOG) else log
 
     @repeated
     def pod_get(self, pod: str, namespace: str, port: int, path: str = "/") -> tuple[int, str]:

@@ -309,6 +309,12 @@ def test_history_returns_short_log(tmp_path: Path, authority: CertificateFiles, 
         assert client(tmp_path, url, authority).history("one", "consul", "main", 60.0) == text
 
 
+def test_history_of_removed_container_is_empty(tmp_path, authority):
+    text = "unable to retrieve container logs for containerd://244c47d8"
+    with api_server(authority.issue("server"), {LOG: (200, text)}) as url:
+        assert client(tmp_path, url, authority).history("one", "consul", "main", 60.0, previous=True) == ""
+
+
 def test_interrupted_log_is_error(tmp_path: Path, authority: CertificateFiles) -> None:
     with raw_server(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nx") as url:
         kube = client(tmp_path, url.replace("https", "http"), authority)

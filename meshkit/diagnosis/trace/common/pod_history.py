@@ -36,7 +36,10 @@ class Restart:
     count: int
     memory_limit: str = ""
     is_previous: bool = True
-    """Whether the exited container is no longer the current one, so that its log needs --previous."""
+    """Whether the container runs again, so that the log of the exit needs --previous.
+
+    Otherwise that option is unsafe: after the next crash, it briefly selects a container that the node has removed.
+    """
 
     @property
     def is_out_of_memory(self) -> bool:
@@ -80,7 +83,7 @@ def list_restarts(pod: Manifest, now: datetime) -> list[Restart]:
             age=now - time,
             count=status.get("restartCount", 0),
             memory_limit=get_value(containers[status["name"]], "resources.limits.memory") or "",
-            is_previous=not current,
+            is_previous="running" in status.get("state", ()),
         )
         found.append(restart)
     return sorted((each for each in found if each.age <= RECENT), key=lambda each: each.age)

@@ -66,6 +66,14 @@ def test_only_recent_restart_of_server_degrades(hop, reason, minutes, outcome):
     assert get_outcome(DROPPED, restarts=restarts) == "unknown"
 
 
+@pytest.mark.parametrize(("state", "needs_previous"), [("running", True), ("waiting", False), ("terminated", False)])
+def test_only_log_of_running_container_needs_previous(state, needs_previous):
+    ended = {"exitCode": 1, "finishedAt": NOW.isoformat()}
+    status = {"name": "main", "state": {state: ended}, "lastState": {"terminated": ended}}
+    (restart,) = list_restarts(POD | {"status": {"containerStatuses": [status]}}, NOW)
+    assert ("--previous" in restart.create_log_command("aks")) == needs_previous
+
+
 def test_no_error_status_is_plainly_healthy():
     for status in range(400, 600):
         assert describe_verdict(diagnose(create(replace(GOOD, status=status)))) != "healthy"
