@@ -155,7 +155,7 @@ def requests(mesh: Mesh, path: str = "/", *, count: int = REQUESTS, check: bool 
         mesh.execute(FIRST, PROBE, *wget, f"http://127.0.0.1:{port}{path}", check=check)
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_requests_are_counted_at_both_gateways(federated: Mesh, tmp_path: Path) -> None:
     """The source's gateway has incoming and outgoing connections, and the destination's gateway has incoming ones.
 
@@ -217,7 +217,7 @@ def test_server_connections_have_their_protocol(federated: Mesh) -> None:
     assert "consul/rpc-multi" in protocols
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_loss_on_link_causes_retransmissions(federated: Mesh) -> None:
     """Connections that cross the lossy link have retransmissions. Local ones have only those that the kernel counts."""
     lab = federated.lab

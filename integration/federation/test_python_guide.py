@@ -35,7 +35,7 @@ def test_script_federates_and_traces(run):
     assert output.splitlines()[-1].startswith(("healthy", "degraded")), output
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_pytest_asserts_latency(run):
     assert "1 passed" in run(LATENCY, "-m", "pytest")
 

@@ -59,7 +59,7 @@ def link(lab: Lab) -> Iterator[Callable[..., None]]:
     change(*WAN)
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_delay_of_35_ms_adds_70_ms_to_round_trip(lab: Lab, link: Callable[..., None]) -> None:
     """Compare the shortest round trips with and without the delay, because a slow machine slows down both."""
     delayed = ping(lab, "-c", "50", "-i", "0.05")
@@ -70,13 +70,13 @@ def test_delay_of_35_ms_adds_70_ms_to_round_trip(lab: Lab, link: Callable[..., N
     assert delayed.shortest - direct.shortest == pytest.approx(RTT_MS, abs=1)
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_changed_delay_applies_immediately(lab: Lab, link: Callable[..., None]) -> None:
     link("--delay", "80ms")
     assert 160 <= ping(lab, "-c", "10", "-i", "0.1").shortest < 165
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_jitter_varies_delay(lab: Lab, link: Callable[..., None]) -> None:
     """With 10 ms of jitter in each direction, round trips take between 50 and 90 ms."""
     link("--jitter", "10ms")
@@ -94,7 +94,7 @@ def test_link_without_loss_keeps_burst_of_packets(lab: Lab) -> None:
     assert subprocess.check_output(counter) == before
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_loss_drops_share_of_packets(lab: Lab, link: Callable[..., None]) -> None:
     """With 20% loss in each direction, 64% of 400 packets return. The test accepts up to five standard deviations."""
     link("--loss", "20%", "--delay", "0ms")

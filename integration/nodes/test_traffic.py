@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = [pytest.mark.measures_time, pytest.mark.lab]
+pytestmark = [pytest.mark.runs_alone, pytest.mark.lab]
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "bench-nodes"
 

@@ -5,7 +5,7 @@ from benchmarks import run_benchmark
 
 
 @pytest.mark.lab
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_seeded_faults_are_found_at_their_place(tmp_path):
     arguments = ("--seed=1", "--faults=5", "--clean=2", f"--folder={tmp_path}")
     figures = run_benchmark("bench-partial", tmp_path, *arguments)

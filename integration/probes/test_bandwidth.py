@@ -138,7 +138,7 @@ def test_both_directions_stay_within_the_bytes_and_the_link(lab: Lab, options: l
     assert lab.meshkit("intentions", "--federation", NAME).stdout == before
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @both_routes
 def test_small_receive_buffer_is_named_as_the_window(lab: Lab, undo: ExitStack, route: str) -> None:
     def prepare() -> None:
@@ -152,7 +152,7 @@ def test_small_receive_buffer_is_named_as_the_window(lab: Lab, undo: ExitStack, 
     assert list_limits(measure(lab, route, prepare)) == ["window", "window"]
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @both_routes
 def test_random_loss_is_named(lab: Lab, undo: ExitStack, route: str) -> None:
     def prepare() -> None:
@@ -166,7 +166,7 @@ def test_random_loss_is_named(lab: Lab, undo: ExitStack, route: str) -> None:
     assert list_limits(measure(lab, route, prepare))[0] == "loss"
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @pytest.mark.parametrize(("route", "expected"), [("plain", "sender_cpu"), ("mesh", "proxy_cpu")])
 def test_cpu_limit_in_the_sending_pod_is_named(lab: Lab, undo: ExitStack, route: str, expected: str) -> None:
     def throttle() -> None:
@@ -201,7 +201,7 @@ def test_stopped_command_leaves_nothing(lab: Lab, options: list[str], number: in
     assert lab.meshkit("intentions", "--federation", NAME).stdout == before
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @pytest.mark.usefixtures("federated")
 def test_bench_bandwidth_agrees_with_iperf3(lab: Lab, tmp_path: Path) -> None:
     file = tmp_path / "figures.json"

@@ -16,7 +16,7 @@ from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.bandwidth_settings import Settings
 from meshkit.probes.bandwidth.transfers import Container
 
-pytestmark = [pytest.mark.long, pytest.mark.measures_time]
+pytestmark = [pytest.mark.long, pytest.mark.runs_alone]
 
 SENDER = "192.0.2.1"
 RECEIVER = "192.0.2.2"

@@ -44,7 +44,7 @@ def test_matrix_has_all_pairs_and_layers(matrix: dict[str, Any]) -> None:
         assert link["broken"] == ""
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_network_round_trip_is_twice_link_delay(matrix: dict[str, Any]) -> None:
     for link in links(matrix).values():
         assert RTT_S <= link["network_s"] <= RTT_S + SLACK_S

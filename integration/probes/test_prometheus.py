@@ -49,7 +49,7 @@ def test_cut_link_fires_alert_until_healed(federated: Mesh, watched: Prometheus)
     assert watched.firing("MeshProbeAbsent") == set()
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_round_trip_matches_link(federated: Mesh, watched: Prometheus) -> None:
     """The median that Prometheus calculates from the histogram is close to the link's round-trip time of 70 ms."""
     query = "histogram_quantile(0.5, sum by (src_cluster, le) (meshkit_probe_rtt_seconds_bucket))"

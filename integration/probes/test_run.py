@@ -90,7 +90,7 @@ def test_all_layers_pass_in_both_directions(seen: Seen) -> None:
     assert {key: one["fault"] for key, one in seen.series.items() if one["failed"]} == {}
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @pytest.mark.parametrize("pair", BOTH, ids=("there", "back"))
 def test_network_round_trip_is_exact_and_mesh_adds_little(seen: Seen, pair: tuple[str, str]) -> None:
     """The network layer uses kernel timestamps, and the four proxies of the mesh add little time."""
@@ -122,7 +122,7 @@ def test_missing_gateway_breaks_network_layer(without_gateway: Mesh) -> None:
     assert set(seen.reasons(FIRST, SECOND, "network")) <= {"refused", "timeout_connect", "unreachable", "reset"}
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_reported_loss_matches_link(federated: Mesh, lossy: float) -> None:
     """With 3,000 echo requests, the loss and its confidence interval are close to the link's loss."""
     address = _gateway_address(federated)
@@ -198,7 +198,7 @@ def test_agent_has_no_capabilities_and_read_only_root(federated: Mesh) -> None:
     assert all("ro" in fields[3].split(",") for fields in root)
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_echo_requests_need_no_capability(federated: Mesh) -> None:
     # Echo requests use a ping socket, which also provides kernel timestamps.
     address = _gateway_address(federated)

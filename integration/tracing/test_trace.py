@@ -48,7 +48,7 @@ def world(federated: Mesh) -> Iterator[World]:
             lab.meshkit("intentions", "delete", "frontend", "backend")
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_working_path_is_healthy_within_ten_seconds(world: World) -> None:
     """All hops of the path pass, and the report contains the duration of each measured hop."""
     seen = world.command()
@@ -96,7 +96,7 @@ def test_token_for_one_datacenter_is_named(world: World) -> None:
     assert world.source.token not in json.dumps(seen)
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 def test_doctor_finds_no_issues_in_healthy_federation(world: World) -> None:
     # meshkit check --deep traces the paths between the datacenters in both directions.
     seen = world.doctor()

@@ -92,7 +92,7 @@ def cause_outage(shop, views, breakage, names):
     return delay_s
 
 
-@pytest.mark.measures_time
+@pytest.mark.runs_alone
 @pytest.mark.parametrize("name", IN_ALL_VIEWS)
 def test_all_views_report_outage_in_time(shop, views, name, record_testsuite_property):
     delay_s = cause_outage(shop, views, OUTAGES[name], ALL_VIEWS)
