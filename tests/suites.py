@@ -26,6 +26,9 @@ OFFICIAL = "official"
 """The suite of scripts/test-official."""
 
 CLUSTER_FIXTURES = {"lab", "zoned"}
+THIRD_CLUSTER = "third"
+"""The fixture whose modules run alone. Beside another worker's pair, it can starve the API servers of two cores."""
+
 LONG_TIMEOUT_S = 1800
 """Time limit of a test outside the default suite, with its fixtures. pyproject.toml has the limit of the others."""
 
@@ -61,7 +64,10 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Set the time limits, and keep the tests of the selected suite. Fail if a test belongs to no suite."""
     suites = {}
+    crowded = {item.path for item in items if THIRD_CLUSTER in getattr(item, "fixturenames", ())}
     for item in items:
+        if item.path in crowded:
+            item.add_marker("runs_alone")
         if CLUSTER_FIXTURES & set(getattr(item, "fixturenames", ())):
             item.add_marker("lab")
         marks = {mark.name for mark in item.iter_markers()}

@@ -63,6 +63,15 @@ def test_lowest_area_repeats_only_tests_of_default_suite(project):
     assert re.findall(r"::test_(\w+) PASSED", run_pytest(project, "--suite", "lowest").stdout) == ["quick"]
 
 
+def test_whole_module_with_third_cluster_runs_alone(project):
+    third = "@pytest.fixture\ndef third(lab): ...\ndef test_three(third): ...\n"
+    (project / "integration/a/test_b.py").write_text(TESTS + third)
+    shown = run_pytest(project, "--suite", "wide", "-m", "runs_alone").stdout
+    assert set(re.findall(r"(\w+\.py::\w+) PASSED", shown)) == {
+        f"test_b.py::{name}" for name in ("test_journey", "test_other_cluster", "test_long", "test_three")
+    }
+
+
 def test_test_without_command_fails_default_suite(project):
     (project / "integration/test_new.py").write_text(TESTS)
 
