@@ -235,12 +235,22 @@ def test_proxies_recover_when_primary_returns(store):
     assert read_cache(store).trust_domain != TRUST_DOMAIN
 
 
-@pytest.mark.parametrize(
-    ("side", "namespace", "name"),
-    [("near", SERVING, PROXY), ("far", "consul", "meshkit-mesh-gateway"), ("near", "consul", "consul-server-api")],
-)
-def test_calls_return_after_service_gets_other_address(store, side, namespace, name):
-    restore = delete(store, getattr(store, side), namespace, f"service/{name}")
+def test_missing_public_service_of_calling_gateway_is_reported_until_it_returns(store):
+    """Calls from the primary don't pass its public address, so only ``status`` has to notice the loss."""
+
+    def is_reported():
+        return "gateway_address_missing" in store.lab.meshkit("status", "-o", "json", check=False).stdout
+
+    restore = delete(store, store.far, "consul", "service/meshkit-mesh-gateway")
+    wait_for(is_reported, "the report")
+    restore()
+    wait_for(lambda: not is_reported(), "the end of the report")
+    wait_for_health(store)
+
+
+@pytest.mark.parametrize(("namespace", "name"), [(SERVING, PROXY), ("consul", "consul-server-api")])
+def test_calls_return_after_service_gets_other_address(store, namespace, name):
+    restore = delete(store, store.near, namespace, f"service/{name}")
     wait_for(
         lambda: not can_call(store, store.far, SERVING) or trace(store, SERVING)["verdict"] != "healthy", "a failure"
     )
