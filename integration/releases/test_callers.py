@@ -115,7 +115,7 @@ def test_service_monitor_can_select_only_pods(exposed):
     assert "up to date" in exposed.run("status")
 
 
-def test_release_of_last_version_continues_without_drift(exposed, tmp_path_factory):
+def test_release_of_earlier_version_continues_without_drift(exposed, tmp_path_factory):
     old = released.extract(released.COMMITS[2], tmp_path_factory.mktemp("released"))
     old.accept_current_federation()
     exposed.lab.apply(exposed.lab.names[0], "consul", create_admission(exposed.namespace))  # the release doesn't
@@ -123,6 +123,7 @@ def test_release_of_last_version_continues_without_drift(exposed, tmp_path_facto
     label = {"meshkit.dev/pods-of": "backend"}
     environment = exposed.lab.environment | {"PYTHONPATH": str(old.folder)}  # also for the post-renderer
     old.meshkit(*exposed.write("v1", **keys), environment=environment)
+    exposed.lab.meshkit("federate", "--yes")  # the changelog's step for proxies from before 0.4.0
     assert "up to date" in exposed.run("status")
     assert "backend: up to date" in exposed.deploy("v1", **keys)
     assert list_services(exposed, label) == []
