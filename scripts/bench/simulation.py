@@ -36,8 +36,8 @@ from meshkit.clusters.backends.client_protocols import Manifest
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.mesh.consul import mesh_images
-from meshkit.mesh.consul.consul_names import GATEWAY, KEEPER, SERVERS, probe_service
-from meshkit.mesh.federation import mesh_manifests, server_certificates
+from meshkit.mesh.consul.consul_names import GATEWAY, KEEPER, PROBE, SERVERS, probe_service
+from meshkit.mesh.federation import mesh_manifests, server_certificates, server_policy
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import mesh_releases
 from meshkit.mesh.federation.mesh_yaml.mesh_file import from_arguments
@@ -136,16 +136,16 @@ def _create_cluster(context: Context, dc: Datacenter, kube: _Empty, addresses: d
     service = mesh_manifests.create_gateway_service(dc, None)
     service["status"] = {"loadBalancer": {"ingress": [{"ip": addresses[dc.name]}]}}
     workloads = [
-        {"kind": "Deployment", "metadata": {"name": GATEWAY}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
-        {"kind": "Deployment", "metadata": {"name": KEEPER}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
+        *map(_create_deployment, (GATEWAY, KEEPER, PROBE)),
         _create_pod(f"{SERVERS}-0", {"app": "consul", "component": "server"}, mesh_images.CONSUL),
         _create_pod(f"{PROBE_RELEASE}-0", {"app": "mesh-probe", "release": "mesh-probe"}, "python:3.13-slim"),
     ]
     specs = mesh_releases.create_consul_spec(context, dc, addresses), mesh_releases.create_probe_spec(context, dc)
     helm = [_create_release(spec.name, spec.mark) for spec in specs]
     server_certificates.replace_future(context, dc, context.clock.now())
+    policies = filter(None, [server_policy.create_manifest(context.federation, dc)])
     found = {}
-    for manifest in (*trust_step.create_manifests(context, dc), *kube.applied, service, *workloads, *helm):
+    for manifest in (*trust_step.create_manifests(context, dc), *kube.applied, service, *policies, *workloads, *helm):
         metadata = manifest["metadata"]
         metadata.setdefault("resourceVersion", "1")
         if manifest["kind"] != "Namespace":
@@ -165,6 +165,10 @@ def _create_new_cluster(name: str) -> dict[str, Manifest]:
             {"kind": "Endpoints", "metadata": {"name": "kubernetes", "namespace": "default"}, "subsets": [server]},
         ]
     )
+
+
+def _create_deployment(name: str) -> Manifest:
+    return {"kind": "Deployment", "metadata": {"name": name}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}}
 
 
 def _create_pod(name: str, labels: dict[str, str], image: str) -> Manifest:
