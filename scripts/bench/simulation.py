@@ -342,8 +342,8 @@ class Agent(JsonHandler):
             ]
             return head | {"columns": COLUMNS, "rows": rows}
         if path.endswith("/outages"):
-            no_problems = {"unreadable": {}, "unread_namespaces": {}, "webhook": {}, "storage_error": ""}
-            return head | {"recorded_since": 0.0, "records": [], **no_problems}
+            no_problems: dict[str, Any] = {"unreadable": {}, "unread_namespaces": {}, "unread_proxies": {}}
+            return head | {"recorded_since": 0.0, "records": [], "webhook": {}, "storage_error": "", **no_problems}
         layer = query["probe"]
         begins = range(int(now - DAY_S), int(now), ROLL_UP_S)
         series = [Series(self.cluster, name, probe_service(name), layer) for name in others]
