@@ -27,7 +27,7 @@ OFFICIAL = "official"
 
 CLUSTER_FIXTURES = {"lab", "zoned"}
 THIRD_CLUSTER = "third"
-"""The fixture whose modules run alone. Beside another worker's pair, it can starve the API servers of two cores."""
+"""The fixture whose modules run alone. With five clusters on two cores, the API servers can stop answering."""
 
 LONG_TIMEOUT_S = 1800
 """Time limit of a test outside the default suite, with its fixtures. pyproject.toml has the limit of the others."""

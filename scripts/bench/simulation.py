@@ -342,8 +342,15 @@ class Agent(JsonHandler):
             ]
             return head | {"columns": COLUMNS, "rows": rows}
         if path.endswith("/outages"):
-            no_problems: dict[str, Any] = {"unreadable": {}, "unread_namespaces": {}, "unread_proxies": {}}
-            return head | {"recorded_since": 0.0, "records": [], "webhook": {}, "storage_error": "", **no_problems}
+            return head | {
+                "recorded_since": 0.0,
+                "records": [],
+                "unreadable": {},
+                "unread_namespaces": {},
+                "unread_proxies": {},
+                "webhook": {},
+                "storage_error": "",
+            }
         layer = query["probe"]
         begins = range(int(now - DAY_S), int(now), ROLL_UP_S)
         series = [Series(self.cluster, name, probe_service(name), layer) for name in others]

@@ -35,10 +35,10 @@ class Restart:
     age: timedelta
     count: int
     memory_limit: str = ""
-    is_previous: bool = True
-    """Whether the container runs again, so that the log of the exit needs --previous.
+    runs_again: bool = True
+    """Whether the container runs again. Only then does the log of the exit need --previous.
 
-    Otherwise that option is unsafe: after the next crash, it briefly selects a container that the node has removed.
+    While a container crashes in a loop, that option can select a run whose log the node has removed.
     """
 
     @property
@@ -48,7 +48,7 @@ class Restart:
 
     def create_log_command(self, context: str) -> str:
         """Return the command that prints the end of the exited container's log."""
-        previous = " --previous" if self.is_previous else ""
+        previous = " --previous" if self.runs_again else ""
         return f"{kubectl(context, self.namespace)} logs {self.pod} -c {self.container}{previous} --tail 50"
 
     def __str__(self) -> str:
@@ -83,7 +83,7 @@ def list_restarts(pod: Manifest, now: datetime) -> list[Restart]:
             age=now - time,
             count=status.get("restartCount", 0),
             memory_limit=get_value(containers[status["name"]], "resources.limits.memory") or "",
-            is_previous="running" in status.get("state", ()),
+            runs_again="running" in status.get("state", ()),
         )
         found.append(restart)
     return sorted((each for each in found if each.age <= RECENT), key=lambda each: each.age)

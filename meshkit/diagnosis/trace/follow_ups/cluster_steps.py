@@ -26,7 +26,7 @@ from meshkit.base.kubernetes import (
 from meshkit.base.redaction import redact, shorten
 from meshkit.clusters.backends.client_protocols import Kube, Ref
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, get_container_statuses, read_events
+from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, read_events
 from meshkit.diagnosis.trace.common.container_readings import HIDDEN, PROBLEM, READ_COUNTERS, parse_periods
 from meshkit.diagnosis.trace.common.pod_history import Restart, create_memory_fix, list_restarts
 from meshkit.diagnosis.trace.common.shared_evidence import list_pods
@@ -81,7 +81,7 @@ def _read_last_line(kube: Kube, restart: Restart) -> str:
     """Return the last line that a container logged before its exit, or an empty string."""
     since_s = max(restart.age.total_seconds(), 0) + 60 * RECENT_MINUTES
     try:
-        log = kube.history(restart.pod, restart.namespace, restart.container, since_s, previous=restart.is_previous)
+        log = kube.history(restart.pod, restart.namespace, restart.container, since_s, previous=restart.runs_again)
     except ForbiddenError:
         return ""  # the exit code is evidence enough
     lines = (each.partition(" ")[2] for each in reversed(log.splitlines()))
@@ -148,9 +148,8 @@ def explain_exit(kube: Kube, pods: Sequence[Manifest]) -> Conclusion | None:
     """Return the exit of a container that is still down or has just restarted, with the end of its log."""
     now = kube.clock()
     for pod in pods:
-        running = {each["name"] for each in get_container_statuses(pod) if "running" in each.get("state", ())}
         for restart in list_restarts(pod, now):
-            if restart.container not in running or restart.age < JUST_NOW:
+            if not restart.runs_again or restart.age < JUST_NOW:
                 return _describe_exit(kube, restart)
     return None
 
