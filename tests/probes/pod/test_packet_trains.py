@@ -38,12 +38,12 @@ def send_train():
     sys.stdout.write(json.dumps(count._asdict()) + "\n")
 
 
-def measure(condition):
-    """Return a train's result, and the number of packets that the firewall has dropped."""
+def measure(condition, verdict="drop"):
+    """Return a train's result, and the number of packets that met the firewall's condition."""
     require_root("a network namespace")
     require_programs("nft", "ip", "unshare")
-    chain = f"chain in {{ type filter hook input priority 0; {condition} counter name dropped drop; }}"
-    command = ["unshare", "--net", "sh", "-c", SCRIPT, "sh", f"table ip test {{ counter dropped {{ }}; {chain}; }}"]
+    chain = f"chain in {{ type filter hook input priority 0; {condition} counter name matched {verdict}; }}"
+    command = ["unshare", "--net", "sh", "-c", SCRIPT, "sh", f"table ip test {{ counter matched {{ }}; {chain}; }}"]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
     output = subprocess.run(
         [*command, sys.executable, __file__], capture_output=True, check=False, text=True, env=environment
@@ -54,8 +54,9 @@ def measure(condition):
 
 
 def test_healthy_link_gets_a_short_train():
-    count, _ = measure("tcp dport 1")
-    assert (count["sent"], count["lost"], count["passes_large"]) == (SHORT_TRAIN + 2, 0, True)
+    count, arrived = measure(DATA, verdict="accept")
+    assert (count["sent"], count["lost"], count["passes_large"]) == (arrived, 0, True)
+    assert SHORT_TRAIN + 2 <= arrived < 2 * SHORT_TRAIN  # the kernel repeats a packet whose acknowledgment is late
 
 
 @pytest.mark.parametrize("every", [20, 70])
@@ -67,7 +68,8 @@ def test_lost_packets_are_counted(every):
 
 
 def test_lost_acknowledgments_do_not_count_for_this_direction():
-    count, dropped = measure(f"tcp sport {PORT} tcp flags == ack numgen inc mod 4 == 0")
+    """The reports of duplicates have to arrive: without one, a sender can't tell which direction lost a packet."""
+    count, dropped = measure(f"tcp sport {PORT} tcp flags == ack tcp option sack missing numgen inc mod 4 == 0")
     assert (dropped > 0, count["lost"]) == (True, 0)
 
 
