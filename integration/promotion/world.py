@@ -15,7 +15,9 @@ from promotion.clients import Clients, Route, apply
 from unattended.world import PORTS
 
 from meshkit.base.errors import DeadlineError
+from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_each
+from meshkit.services.expose.planning.site_configs import get_identity
 
 HTTP, TCP = (each["port"] for each in PORTS)
 EXPORTED = "exported"
@@ -53,7 +55,8 @@ class World:
         self.clients.start(routes)
         (route,) = self.clients.start([create_route(caller, target, HTTP)], CALLING)
         self.clients.wait_until_working()
-        self.run("deny", f"{caller}/{CALLING}", f"{target}/{SERVING}")
+        # The last release only accepts Consul's names.
+        self.run("deny", get_identity(Place(caller, CALLING)), get_identity(Place(target, SERVING)))
         self.clients.expect_denial(route)
         self.wait_for_sidecars()
 
