@@ -25,6 +25,7 @@ SURVIVORS = (SECOND, THIRD)
 def world(unfederated, third, tmp_path_factory):
     with open_world(unfederated, tmp_path_factory.mktemp("forced")) as made:
         unfederated.federate(third, "--service-exports")
+        made.use_single_proxies(OLD, *SURVIVORS)
         made.install(OLD, *SURVIVORS)
         made.export(*SURVIVORS)
         yield made

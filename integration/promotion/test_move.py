@@ -25,6 +25,7 @@ def world(unfederated, third, tmp_path_factory):
     with open_world(unfederated, tmp_path_factory.mktemp("move")) as made:
         unfederated.federate("--service-exports")
         unfederated.meshkit("dns", "enable")
+        made.use_single_proxies(FIRST, SECOND)
         made.install(FIRST, SECOND)
         made.export(FIRST, SECOND)
         expose_nearest(made)
@@ -69,6 +70,7 @@ def test_killed_promotion_back_blocks_other_changes_and_continues(world):
 def test_third_cluster_joins(world):
     with world.clients.without_failures():
         world.mesh.meshkit("federate", FIRST, THIRD)
+        world.use_single_proxies(THIRD)
         world.add_servers(THIRD)
         world.expose(THIRD, f"--to={FIRST}", f"--to={SECOND}")
         world.expose(SECOND, f"--to={THIRD}")

@@ -15,7 +15,7 @@ from promotion.clients import Clients, Route, apply
 from unattended.world import PORTS
 
 from meshkit.base.errors import DeadlineError
-from meshkit.base.model.exposure import Place
+from meshkit.base.model.exposure import SHARED_NAMESPACE, Place
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.services.expose.planning.site_configs import get_identity
 
@@ -68,6 +68,11 @@ class World:
         if new:
             self.lab.meshkit("lab", "load", str(build_image()), *(f"--cluster={name}" for name in new))
             call_each(self._start_server, new)
+
+    def use_single_proxies(self, *names):
+        """Give each namespace one proxy. With two, the health checks of three clusters can fill both cores."""
+        places = [f"{name}/{namespace}" for name in names for namespace in (SERVING, CALLING, SHARED_NAMESPACE)]
+        self.run("expose", "proxies", *places, "--set=replicas=1", "--yes")
 
     def expose(self, name, *options):
         self.run("expose", f"{name}/{SERVING}/{name}", *options)
