@@ -71,6 +71,9 @@ class World:
 
     def use_single_proxies(self, *names):
         """Give each namespace one proxy. With two, the health checks of three clusters can fill both cores."""
+        for name in names:
+            apply(self.lab, name, SERVING)
+            apply(self.lab, name, CALLING)
         places = [f"{name}/{namespace}" for name in names for namespace in (SERVING, CALLING, SHARED_NAMESPACE)]
         self.run("expose", "proxies", *places, "--set=replicas=1", "--yes")
 
